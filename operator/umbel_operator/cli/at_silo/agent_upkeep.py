@@ -34,7 +34,7 @@ KUBECONFIG = click.option(
     help="Kubeconfig for the silo's own cluster. Default: the pod's service account; without a site file, kubectl's.",
 )
 NAMESPACE = click.option(
-    "--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's."
+    "-n", "--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's."
 )
 
 
@@ -161,6 +161,7 @@ def _show_open_choices(site: SiteFile) -> None:
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for pods to be gone.")
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
 @KUBECONFIG
+@CONTEXT
 @NAMESPACE
 def uninstall_command(
     site_file: Path | None,
@@ -170,6 +171,7 @@ def uninstall_command(
     timeout: float,
     release: str,
     kubeconfig: Path | None,
+    context: str | None,
     namespace: str,
 ) -> None:
     """Stop the agent and remove its clients. State volumes stay if the site file retains them.
@@ -179,7 +181,7 @@ def uninstall_command(
     if site_file is not None:
         site = load(site_file)
     else:
-        found = find_agent("kubernetes", None, kubeconfig, namespace, None)
+        found = find_agent("kubernetes", None, kubeconfig, namespace, context)
         site, namespace = found.site, found.namespace
     end = time.monotonic() + timeout
 
@@ -194,7 +196,7 @@ def uninstall_command(
         await uninstall.remove_clients(silo, here, site, hub_secret, end, click.echo)
         await uninstall.forget(silo, here, site, hub_secret)
 
-    _with_cluster(kubeconfig, work, needed=True, as_kubectl=site_file is None)
+    _with_cluster(kubeconfig, work, needed=True, as_kubectl=site_file is None, context=context)
 
 
 def _with_cluster(

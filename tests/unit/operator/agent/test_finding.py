@@ -160,3 +160,5 @@ def test_uninstall_finds_only_an_agent_in_a_cluster(
     assert "the cluster has no agent" in umbel(*command, fails=True)
     cluster.install("hub", "umbel", "west")
     assert umbel(*command) == "stays in umbel\n"
+    assert umbel(*command, "--context", "ward", "-n", "umbel") == "stays in umbel\n"
+    assert cluster.context == "ward"
