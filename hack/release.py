@@ -1,4 +1,4 @@
-"""Publishes one version of Umbel: wheels into a folder, images and Helm charts into a registry.
+"""Publishes one version of Umbel: wheels and SBOMs into a folder, images and Helm charts into a registry.
 
 make release REGISTRY=registry.example.org/fl [OPTIONS="--base python@sha256:…"]
 """
@@ -8,12 +8,14 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 
 import click
+import sbom
 import yaml
 
 from umbel.errors import CliError
@@ -32,7 +34,7 @@ CONTROL, ANALYSIS = "registry.local/umbel-control", "registry.local/umbel-analys
 @click.option("--builder", "program", type=click.Choice(PROGRAMS), help="Default: the first of them that works.")
 @click.option("--build-option", "options", multiple=True, help="An option of the builder's build command.")
 @click.option("--plain-http", is_flag=True, help="Push charts and images without TLS.")
-@click.option("--out", type=click.Path(path_type=Path), default="dist", help="Folder for wheels and charts.")
+@click.option("--out", type=click.Path(path_type=Path), default="dist", help="Folder for wheels, charts, SBOMs.")
 def release(
     registry: str, base: str, program: str | None, options: tuple[str, ...], plain_http: bool, out: Path
 ) -> None:
@@ -52,9 +54,7 @@ def release(
             raise CliError(f"{fault}, in OPTIONS")
     analysis, folder = f"{registry}/umbel-analysis:{VERSION}", ROOT / "analysis_image"
     builder.build(analysis, folder / "Containerfile", folder, {"BASE": images["client"]})
-    digests = {image: builder.push(image) for image in (*images.values(), analysis)}
-    for image, digest in digests.items():
-        click.echo(f"image   {image}@{digest}")
+    digests = push(builder, [*images.values(), analysis], out)
     published = {CONTROL: f"{registry}/umbel-control", ANALYSIS: f"{registry}/umbel-analysis@{digests[analysis]}"}
     packages = [package(helm, chart, published, out) for chart in CHARTS]
     login = f"run `{helm} registry login {registry_of(registry)}`"
@@ -63,6 +63,23 @@ def release(
         click.echo(f"chart   oci://{registry}/charts/{chart} --version {VERSION}")
     for wheel in sorted(out.glob(f"*-{VERSION}-*.whl")):
         click.echo(f"wheel   {wheel}")
+
+
+def push(builder: Builder, images: list[str], out: Path) -> dict[str, str]:
+    """Writes a software bill of materials for each image, and returns their digests."""
+    installed, digests = {}, {}
+    for image in images:
+        with builder.archive(image) as archive:
+            try:
+                installed[image] = sbom.components(archive)
+            except (ValueError, tarfile.TarError) as error:
+                raise CliError(f"{image}: its packages cannot be listed: {error}; try another --builder") from None
+    for image in images:
+        repository, digests[image] = image.rpartition(":")[0], builder.push(image)
+        file = out / f"{repository.rpartition('/')[2]}-{VERSION}.cdx.json"
+        file.write_text(sbom.document(repository, VERSION, digests[image], installed[image]), "utf-8")
+        click.echo(f"image   {image}@{digests[image]}\nSBOM    {file}")
+    return digests
 
 
 def check_versions() -> None:

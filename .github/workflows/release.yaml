@@ -3,7 +3,7 @@
 # The repository's settings need an environment named "release" with
 #   the variable REGISTRY, where images and charts go, like registry.example.org/fl
 #   the secrets REGISTRY_USER and REGISTRY_PASSWORD
-# The wheels and charts are also attached to the tag's release on GitHub.
+# The wheels, charts and bills of materials are also attached to the tag's release on GitHub.
 name: release
 
 on:
@@ -24,6 +24,7 @@ jobs:
     environment: release
     permissions:
       contents: write
+      id-token: write # cosign signs with the identity of this workflow, and needs no key
     env:
       REGISTRY: ${{ vars.REGISTRY }}
     steps:
@@ -45,9 +46,18 @@ jobs:
           printf %s "$REGISTRY_PASSWORD" | docker login --username "$REGISTRY_USER" --password-stdin "${REGISTRY%%/*}"
           printf %s "$REGISTRY_PASSWORD" | helm registry login --username "$REGISTRY_USER" --password-stdin "${REGISTRY%%/*}"
       - run: make release REGISTRY="$REGISTRY"
-      - name: Attach the wheels and charts to the release
+      # Untested: no image has been signed yet. The signatures and the images' names go into Sigstore's public log.
+      - uses: sigstore/cosign-installer@v3
+      - name: Sign the images, and attest their bills of materials
+        run: |
+          for sbom in dist/*.cdx.json; do
+            image=$(jq -r '.metadata.component["bom-ref"]' "$sbom")
+            cosign sign --yes "$image"
+            cosign attest --yes --type cyclonedx --predicate "$sbom" "$image"
+          done
+      - name: Attach the wheels, charts and bills of materials to the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          gh release create "$GITHUB_REF_NAME" dist/*.whl dist/*.tgz --verify-tag \
+          gh release create "$GITHUB_REF_NAME" dist/*.whl dist/*.tgz dist/*.cdx.json --verify-tag \
             --notes "Before you upgrade, read $GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/upgrading.md"
