@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from base64 import b64encode
 from urllib.parse import urlsplit
@@ -12,9 +11,10 @@ from umbel_operator import logs, names
 from umbel_operator.access import AccessError
 from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.settings import HubSettings
-from umbel_operator.kube import ApiError, Kube
+from umbel_operator.kube import SERVICE, ApiError, Kube
 
 SECRET = "umbel-entrance-tls"
+OWNER = "umbel-entrance"  # the chart's Service, with which Kubernetes deletes the Secret
 AGAIN_SECONDS, LOOK_SECONDS = 5.0, 600.0
 
 
@@ -23,18 +23,21 @@ async def keep(kube: Kube, settings: HubSettings, ca: HubCA) -> None:
     while True:
         version = ca.version
         certificate, key = ca.for_entrance(urlsplit(settings.entrance).hostname or "")
-        secret = {
-            "apiVersion": "v1",
-            "kind": "Secret",
-            "type": "kubernetes.io/tls",
-            "metadata": {"name": SECRET, "namespace": settings.namespace, "labels": {names.MANAGED_BY: "umbel"}},
-            "data": {"tls.crt": b64encode(certificate).decode(), "tls.key": b64encode(key).decode()},
-        }
-        try:
-            await kube.apply(secret, manager=names.HUB_MANAGER)
-        except (ApiError, AccessError) as error:
-            logs.warning("the entrance's certificate was not stored", error=str(error))
-            await asyncio.sleep(AGAIN_SECONDS)
-            continue
-        while ca.version == version and (left := pki.renewal(certificate) - time.time()) > 0:
+        due = max(pki.renewal(certificate), time.time() + AGAIN_SECONDS)
+        while ca.version == version and (left := due - time.time()) > 0:
+            try:
+                await _store(kube, settings.namespace, certificate, key)
+            except (ApiError, AccessError) as error:
+                logs.warning("the entrance's certificate was not stored", error=str(error))
+                left = AGAIN_SECONDS
             await ca.changed(version, min(left, LOOK_SECONDS))
+
+
+async def _store(kube: Kube, namespace: str, certificate: bytes, key: bytes) -> None:
+    metadata: dict[str, object] = {"name": SECRET, "namespace": namespace, "labels": {names.MANAGED_BY: "umbel"}}
+    if (service := await kube.get(SERVICE, OWNER, namespace)) is not None:
+        owner = {"apiVersion": "v1", "kind": "Service", "name": OWNER, "uid": service["metadata"]["uid"]}
+        metadata["ownerReferences"] = [owner]
+    data = {"tls.crt": b64encode(certificate).decode(), "tls.key": b64encode(key).decode()}
+    secret = {"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "metadata": metadata, "data": data}
+    await kube.apply(secret, manager=names.HUB_MANAGER)

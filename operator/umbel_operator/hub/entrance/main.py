@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -13,6 +15,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from umbel.common.files import stamp
+from umbel.wire.accepting import Accepting
 from umbel_operator import health, logs
 from umbel_operator.hub.entrance.directory import Address, Directory
 from umbel_operator.hub.entrance.service import EntranceService
@@ -57,7 +60,7 @@ async def serve(kube: Kube, settings: EntranceSettings) -> None:
     async def listen() -> None:
         for event in (*listed.values(), *([certified] if context else [])):  # until then it would refuse silos
             await event.wait()
-        await web.TCPSite(runner, *settings.listen, ssl_context=context, backlog=1024).start()
+        await stack.enter_async_context(accepting(runner, settings.listen, context))
         ready.set()
         logs.info("ready")
 
@@ -79,6 +82,24 @@ async def serve(kube: Kube, settings: EntranceSettings) -> None:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+
+@contextlib.asynccontextmanager
+async def accepting(runner: web.AppRunner, address: Address, context: ssl.SSLContext | None) -> AsyncIterator[int]:
+    """Yields the port. Raises OSError. With asyncio's own TLS server, each idle tunnel would take 256 KiB more."""
+    family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+    with socket.create_server(address, family=family, backlog=1024) as listening:
+        assert runner.server is not None
+        if context is None:
+            site = web.SockSite(runner, listening, backlog=1024)
+            await site.start()
+            stop = site.stop
+        else:
+            stop = Accepting(listening, context, runner.server).stop
+        try:
+            yield listening.getsockname()[1]
+        finally:
+            await stop()
 
 
 def _load(context: ssl.SSLContext, folder: Path) -> bool:

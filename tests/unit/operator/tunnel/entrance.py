@@ -16,6 +16,7 @@ from prometheus_client import CollectorRegistry
 from umbel.wire import pki
 from umbel_operator import joining, names
 from umbel_operator.hub.entrance.directory import Directory
+from umbel_operator.hub.entrance.main import accepting
 from umbel_operator.hub.entrance.service import EntranceLimits, EntranceService
 from umbel_operator.hub.join.decisions import JoinInvitation
 from umbel_operator.tunnel.dial import Entrance
@@ -90,7 +91,6 @@ async def serving(
         runner = web.AppRunner(hub.service.application(), access_log=None)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
-        await web.TCPSite(runner, LOCAL, 0, ssl_context=context).start()
-        hub.port = runner.addresses[0][1]
+        hub.port = await stack.enter_async_context(accepting(runner, (LOCAL, 0), context))
         hub.url = f"wss://localhost:{hub.port}" if context else f"ws://{LOCAL}:{hub.port}"
         yield hub
