@@ -295,6 +295,7 @@ class Federation:
             while running(agent.state_dir) and time.monotonic() < gone:
                 time.sleep(0.1)
             agent.end()
+            (agent.state_dir / "outlet.token").unlink(missing_ok=True)
         left = [pid for agent in self.agents.values() for pid in running(agent.state_dir)]
         for pid in left:
             with contextlib.suppress(ProcessLookupError):

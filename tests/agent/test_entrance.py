@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import pytest
 import yaml
-from agent.federation import DIGITS, UMBEL, Agent, Federation, federation, process_site, until
+from agent.federation import DIGITS, UMBEL, Agent, Federation, federation, process_site, slurm_site, until
 from api.entrance import entrance
 from api.hub import install
 from api.joining import Hub
@@ -29,12 +29,15 @@ from tunnels import HOST, InspectingProxy
 from umbel_cluster import charts
 from umbel_cluster.api import Api
 from umbel_cluster.ports import free_port
+from umbel_slurm.processes import PATH
+from umbel_slurm.site import Site
 
 from umbel.wire import pki
 from umbel_operator import names
+from umbel_operator.hub.entrance import certificate
 from umbel_operator.joining import read_bundle
 
-pytestmark = [pytest.mark.api, pytest.mark.process]
+pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 SILOS = ["walled-1", "walled-2", "walled-3"]
 WITHOUT_PODS = ("ServiceAccount", "Role", "RoleBinding", "Service", "ConfigMap")
@@ -53,6 +56,7 @@ class Way(NamedTuple):
 @pytest.fixture(scope="module")
 def way(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Way]:
     install(api, [])
+    api.kubectl("create", "service", "clusterip", certificate.OWNER, "--tcp=80", "-n", "umbel-system")
     folder = tmp_path_factory.mktemp("hub")
     hub, inner, port = Hub(api, folder), f"127.0.0.1:{free_port()}", free_port()
     hub.entrance = f"wss://{HOST}"
@@ -62,6 +66,7 @@ def way(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Way]:
         http = stack.enter_context(entrance(api, folder, inner, port))
         proxy = InspectingProxy(folder, port, read_bundle(hub.invite("walled-0")).authorities)
         yield Way(hub, stack.enter_context(proxy.in_a_thread()), f"http://{http}/metrics")
+    api.kubectl("delete", "service", certificate.OWNER, "-n", "umbel-system")
 
 
 def ask(job: Federation, silo: str) -> None:
@@ -71,14 +76,28 @@ def ask(job: Federation, silo: str) -> None:
     job.api.kubectl("annotate", "fc", job.name(silo), "-n", f"umbel-silo-{silo}", f"{names.SERVER_ADDRESS}={inside}")
 
 
-def join(job: Federation, way: Way, silo: str) -> None:
-    options = ["--backend=process", "--join", str(way.hub.invite(silo))]
+def join(job: Federation, silo: str, bundle: Path, backend: dict[str, Any], environment: dict[str, str]) -> Agent:
     ask(job, silo)
     datasets = {f"digits-{SILOS.index(silo) + 1}-of-3": {}}
-    site = {"silo": silo, "policy": unasked("registry.example.org/acme/*"), "datasets": datasets, **process_site()}
+    site = {"silo": silo, "policy": unasked("registry.example.org/acme/*"), "datasets": datasets, **backend}
     (job.folder / silo).mkdir()
-    job.agents[silo] = Agent(silo, job.folder / silo, site, options, way.proxy.environment)
+    options = [f"--backend={next(iter(backend))}", "--join", str(bundle)]
+    job.agents[silo] = Agent(silo, job.folder / silo, site, options, environment)
     job.agents[silo].start()
+    return job.agents[silo]
+
+
+def move_to_the_entrance(job: Federation, way: Way, silo: str) -> dict[Path, bytes]:
+    """Joins directly, begins the job, and joins again. Returns what the silo had stored before."""
+    agent = join(job, silo, way.hub.invite(silo, f"--hub-url={way.hub.join_url}"), process_site(), {})
+    job.await_condition(silo, "Ready", "Running")
+    agent.end()
+    files = ("privacy/agent.key", "audit/*.jsonl", "clients/*/state/umbel-state-id")
+    stored = {(file := next(agent.state_dir.glob(pattern))): file.read_bytes() for pattern in files}
+    way.hub.invite(silo)
+    agent.environment = way.proxy.environment
+    agent.start()
+    return stored
 
 
 def by_umbel_run(job: Federation) -> dict[str, bytes]:
@@ -96,26 +115,38 @@ def bits(file: Path) -> dict[str, bytes]:
 
 
 def test_a_job_under_secure_aggregation_has_the_bits_of_umbel_run(
-    api: Api, way: Way, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    api: Api, way: Way, cluster: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """One silo runs processes, one has Slurm, and one has moved to the entrance."""
     spec = {"rounds": {"total": ROUNDS, "timeoutSeconds": 300}, "privacy": {"secureAggregation": "Everyone"}}
     monkeypatch.setattr(way.proxy, "cut_after", CUT_BYTES)
     with federation(api, tmp_path, SILOS, **spec) as job:
-        for silo in SILOS:
-            join(job, way, silo)
+        join(job, SILOS[0], way.hub.invite(SILOS[0]), process_site(), way.proxy.environment)
+        on_slurm = {**way.proxy.environment, **cluster.environment, "PATH": PATH}
+        join(job, SILOS[1], way.hub.invite(SILOS[1]), slurm_site(relay={"listen": "127.0.0.1:0"}), on_slurm)
+        stored = move_to_the_entrance(job, way, SILOS[2])
 
         def kept() -> bool:
             reasons = {job.condition(silo, "Finished").get("reason") for silo in SILOS}  # which signs certificates
             return reasons == {"ModelKept"}
 
-        until(kept, "every silo has the model", lambda: job.agents[SILOS[0]].log() + job.server_log())
+        until(kept, "every silo has the model", lambda: "".join(map(Agent.log, job.agents.values())))
         models = [bits(agent.client_folder() / "state/model.safetensors") for agent in job.agents.values()]
         with urllib.request.urlopen(way.metrics, timeout=60) as answer:
             counts = dict(line.rsplit(" ", 1) for line in answer.read().decode().splitlines() if line[0] != "#")
         assert all(float(counts[f'fl_entrance_bytes_total{{target="{to}"}}']) for to in ("join", "api", "server"))
         assert float(counts['fl_entrance_bytes_total{target="server"}']) > len(SILOS) * CUT_BYTES
         assert way.proxy.cuts >= len(SILOS)
+        assert [file.name for file, before in stored.items() if not file.read_bytes().startswith(before)] == []
     assert models == [by_umbel_run(job)] * len(SILOS)
+
+
+def test_the_certificate_is_deleted_with_the_charts_service(api: Api, way: Way) -> None:
+    secret = api.client.find(f"/api/v1/namespaces/umbel-system/secrets/{certificate.SECRET}")
+    assert secret is not None
+    ((kind, name),) = ((owner["kind"], owner["name"]) for owner in secret["metadata"]["ownerReferences"])
+    made = charts.rendered(charts.HUB, f"--set=entrance.url=https://{HOST}", namespace="umbel-system")
+    assert (kind, name) in {(obj["kind"], obj["metadata"]["name"]) for obj in made}
 
 
 def test_a_pod_reaches_its_server_through_the_outlet_without_the_agent(api: Api, way: Way, tmp_path: Path) -> None:

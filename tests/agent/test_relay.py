@@ -1,4 +1,4 @@
-"""A Slurm site whose compute nodes cannot reach the server. The agent on the login node relays their connections."""
+"""A Slurm site whose compute nodes cannot reach the server. The outlet on the login node relays their connections."""
 
 from __future__ import annotations
 
@@ -21,9 +21,7 @@ TOGETHER = {"total": ROUNDS, "timeoutSeconds": 300, "quorum": 3, "updates": 3}  
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root makes network namespaces")
-def test_nodes_without_a_route_out_train_also_after_a_restart_of_the_agent(
-    api: Api, cluster: Site, tmp_path: Path
-) -> None:
+def test_nodes_without_a_route_out_train_also_while_the_agent_is_down(api: Api, cluster: Site, tmp_path: Path) -> None:
     with island() as nodes, federation(api, tmp_path, SILOS, **{**ENDLESS, "rounds": TOGETHER}) as job:
         server = urlsplit(job.endpoints["federation"])
         assert server.hostname is not None
@@ -35,13 +33,11 @@ def test_nodes_without_a_route_out_train_also_after_a_restart_of_the_agent(
         until(lambda: bool(job.client(HPC)) and job.rounds() >= 2, "rounds through the relay", job.server_log)
         before, port = mine(cluster, agent), (agent.state_dir / "relay.port").read_text()
         agent.end(signal.SIGKILL)
-        assert not nodes.reaches(nodes.host, int(port)), "nothing listens while there is no agent"
         done = job.rounds()
-        assert done < ROUNDS
+        assert done + 2 < ROUNDS
+        until(lambda: job.rounds() > done + 1, "rounds go on without the agent", job.server_log)
+        assert mine(cluster, agent) == before, "the same job"
         agent.start()
-        until(lambda: job.rounds() > done + 1, "rounds go on", job.server_log)
-        assert (agent.state_dir / "relay.port").read_text() == port
-        assert mine(cluster, agent) == before, "the same job: it has found the relay again"
         for silo in SILOS:
             job.await_condition(silo, "Finished", "ModelKept")
             assert job.client(silo)["status"]["finalModel"] == {"round": ROUNDS}
@@ -50,3 +46,7 @@ def test_nodes_without_a_route_out_train_also_after_a_restart_of_the_agent(
         job.change(HPC, desiredState="Finished")
         job.await_condition(HPC, "Ready", "Finished")
         all_gone(job, cluster, agent)
+        assert (agent.state_dir / "relay.port").read_text() == port
+        assert nodes.reaches(nodes.host, int(port))
+        agent.end()
+        until(lambda: not nodes.reaches(nodes.host, int(port)), "the outlet ends with the agent", agent.log)

@@ -74,7 +74,7 @@ async def _take_part(
             held, tokens = await access.open()
             stack.callback(held.close)
             way = tokens.way() if isinstance(tokens, JoinedToken) else None
-            await stack.enter_async_context(opened.outlet(site, way))
+            await stack.enter_async_context(opened.outlet(site, entrance=way is not None))
             if way is not None:
                 held.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, way))
             api = held.client()

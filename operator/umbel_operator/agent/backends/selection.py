@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,7 +27,6 @@ from umbel_operator.agent.record.store import RecordFolder, RecordSecrets
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile
 from umbel_operator.names import short_hash
-from umbel_operator.tunnel.dial import Entrance
 
 SITE_NOTE = "site-file"  # in the state directory: the path of the site file, for the administrator's commands
 LOOPBACK = RelaySettings(listen="127.0.0.1:0", connections=512)  # the outlet for processes
@@ -50,19 +49,25 @@ class OpenBackend:
     directory: StateDirectory | None = None
 
     @asynccontextmanager
-    async def outlet(self, site: SiteFile, entrance: Callable[[], Entrance] | None) -> AsyncIterator[None]:
-        """Leads the clients through the outlet, if they need one. ``entrance``: None if the silo reaches its hub
-        directly. Raises CliError."""
-        _check_way(site, through_entrance=entrance is not None)
-        backend = self.backend
-        wanted = site.slurm.relay if site.slurm is not None else LOOPBACK if entrance is not None else None
+    async def outlet(self, site: SiteFile, *, entrance: bool) -> AsyncIterator[None]:
+        """Leads the clients through the outlet, if they need one. ``entrance``: whether the silo has joined through
+        one. Raises CliError."""
+        _check_way(site, through_entrance=entrance)
+        backend, directory = self.backend, self.directory
+        wanted = site.slurm.relay if site.slurm is not None else LOOPBACK if entrance else None
         async with AsyncExitStack() as stack:
-            if isinstance(backend, ProcessBackend | SlurmBackend) and self.directory is not None:
+            if isinstance(backend, ProcessBackend | SlurmBackend) and directory is not None:
                 backend.relay = ""
+
+                def moved(address: str) -> None:
+                    backend.relay = address
+
                 try:
-                    if wanted is not None:
-                        opening = listener.open_relay(wanted, self.directory, entrance)
-                        backend.relay = await stack.enter_async_context(opening)
+                    if wanted is None:
+                        listener.dismiss(directory)
+                    else:
+                        opening = listener.open_relay(wanted, directory, moved, entrance=entrance)
+                        await stack.enter_async_context(opening)
                 except OSError as error:
                     words = f"cannot listen at {wanted and wanted.listen} ({error.strerror or error})"
                     remedy = "name an address of this machine, and a free port or 0"

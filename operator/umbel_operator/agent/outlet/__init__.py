@@ -3,8 +3,9 @@
 relay         passes on the clients' connections
 client_hello  reads the server's name from the first bytes of a connection: pure
 routes        the servers that may be reached, and by whom: pure
-listener      the outlet inside the agent, for processes and Slurm jobs
+machine       the outlet's process, for processes and Slurm jobs
+listener      the agent's part: starts that process, and keeps its port
 settings      the section `slurm.relay` of the site file
-cluster       the outlet as a process of its own, for pods
+cluster       the outlet's process, for pods
 own_calls     the agent's own connections through the entrance
 """

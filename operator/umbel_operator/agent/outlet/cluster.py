@@ -38,7 +38,7 @@ async def serve(
     relay = Relay(look, CONNECTIONS)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(relay.close)
-        await relay.start(listen[0], [listen[1]])
+        await relay.start(*listen)
         stack.push_async_callback((await health.serve(*http, lambda: True, bytes)).cleanup)
         logs.info("ready", silo=silo)
         await asyncio.Event().wait()

@@ -14,7 +14,6 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from umbel.wire import keepalive
-from umbel.wire.address import join
 from umbel_operator import logs
 from umbel_operator.agent.outlet import client_hello
 from umbel_operator.agent.outlet.routes import RouteAddress, Routes, permits
@@ -43,27 +42,23 @@ class Relay:
         self._seen = float("-inf")
         self.entrance: Callable[[], dial.Entrance] | None = None
         self._open: dict[asyncio.Task[None], tuple[str, str] | None] = {}  # the server's name, and the caller
-        self._listening: asyncio.Server | None = None
+        self._listening: list[asyncio.Server] = []
         self._watching: asyncio.Task[None] | None = None
 
-    async def start(self, host: str, ports: Sequence[int]) -> int:
-        """Listens at the first free port of ``ports`` and returns it. Raises OSError."""
-        for port in ports:
-            try:
-                self._listening = await asyncio.start_server(self._accept, host, port, limit=CHUNK)
-                break
-            except OSError:
-                if port == ports[-1]:
-                    raise
-        assert self._listening is not None
+    async def start(self, host: str, port: int) -> int:
+        """Listens there, and returns the port. Raises OSError."""
+        self._listening.append(await asyncio.start_server(self._accept, host, port, limit=CHUNK))
         self._watching = asyncio.create_task(self._watch())
-        port = int(self._listening.sockets[0].getsockname()[1])
-        logs.info("the relay listens", name=join(host, port))
-        return port
+        return int(self._listening[0].sockets[0].getsockname()[1])
+
+    async def accept(self, sockets: Sequence[socket.socket]) -> None:
+        """Like `start`, with sockets that listen already."""
+        self._listening += [await asyncio.start_server(self._accept, sock=one, limit=CHUNK) for one in sockets]
+        self._watching = asyncio.create_task(self._watch())
 
     async def close(self) -> None:
-        if self._listening is not None:
-            self._listening.close()
+        for listening in self._listening:
+            listening.close()
         tasks = [*self._open, *([self._watching] if self._watching is not None else [])]
         for task in tasks:
             task.cancel()

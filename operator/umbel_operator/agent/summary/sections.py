@@ -142,14 +142,18 @@ def _network(site: SiteFile, dataset: SiteDataset) -> Statement:
         return Statement("Isolation", f"{words} Outside a container, it can read what its account can.")
     added = (*site.network.egress, *dataset.egress)
     opened = ", ".join(map(_addresses, added))
+    unenforced = "If the cluster does not enforce NetworkPolicies, nothing limits its connections."
     if site.network.outlet is None and not site.policy.servers:
-        words = "The code can reach DNS, and the port of the job's server at any address, if the cluster enforces that."
-        return Statement("Network", words + " The site file also opens:" * bool(added), opened)
+        words = (
+            "The code can connect anywhere on these ports: those of DNS, 8443, the one that the hub chooses for the "
+            "job's server, and that of the site file's proxy, if it has one."
+        )
+        return Statement("Network", f"{words} {unenforced}" + " The site file also opens:" * bool(added), opened)
     only = "this silo's outlet, which leads to the job's server and nowhere else"
     if site.network.outlet is None:
         only = f"the addresses that servers may have ({', '.join(map(_addresses, site.policy.servers))})"
-    more = "The site file also opens DNS, and:" if added else "It cannot reach DNS."
-    return Statement("Network", f"If the cluster enforces it, the code can connect only to {only}. {more}", opened)
+    words = f"The code can connect only to {only}{'' if added else ', not even to DNS'}. {unenforced}"
+    return Statement("Network", words + " The site file also opens DNS at any address, and:" * bool(added), opened)
 
 
 def _addresses(rule: Egress) -> str:

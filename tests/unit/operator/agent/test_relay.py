@@ -212,7 +212,7 @@ async def relay_setup(folder: Path, limit: int = 8) -> AsyncIterator[RelaySetup]
         return dict(table)
 
     through = relay.Relay(look, limit)
-    port = await through.start(LOCAL, [0])
+    port = await through.start(LOCAL, 0)
     try:
         yield RelaySetup(server, table, through, port)
     finally:
@@ -323,23 +323,52 @@ async def _mebibytes_taken(writer: asyncio.StreamWriter, most: int) -> int:
 # ---- the port
 
 
+@contextlib.asynccontextmanager
+async def opened(directory: StateDirectory, **wanted: str) -> AsyncIterator[str]:
+    told: list[str] = []
+    async with listener.open_relay(Wanted.model_validate({"listen": f"{LOCAL}:0", **wanted}), directory, told.append):
+        yield told[0]
+
+
 async def test_the_relay_keeps_its_port_unless_it_is_in_use(tmp_path: Path) -> None:
     directory = StateDirectory(tmp_path / "state")
     directory.hold()
-    wanted = Wanted.model_validate({"listen": f"{LOCAL}:0"})
-    async with listener.open_relay(wanted, directory) as first:
+    async with opened(directory) as first:
         pass
-    async with listener.open_relay(wanted, directory) as second:
+    async with opened(directory) as second:
         assert second == first
     with socket.create_server((LOCAL, int(first.rpartition(":")[2]))):
-        async with listener.open_relay(wanted, directory) as third:
+        async with opened(directory) as third:
             assert third != first
-    async with listener.open_relay(wanted, directory) as fourth:
+    async with opened(directory) as fourth:
         assert fourth == third
-    named = Wanted.model_validate({"listen": f"{LOCAL}:0", "address": "login1.cluster"})
-    async with listener.open_relay(named, directory) as fifth:
+    async with opened(directory, address="login1.cluster") as fifth:
         assert fifth == f"login1.cluster:{third.rpartition(':')[2]}"
     directory.close()
+
+
+async def test_the_next_agent_keeps_the_outlet_unless_its_settings_differ(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory, wanted = StateDirectory(tmp_path / "state"), Wanted.model_validate({"listen": f"{LOCAL}:0"})
+    directory.hold()
+    first, same = (listener.OutletProcess(wanted, directory, entrance=False) for _ in range(2))
+    monkeypatch.setenv("NO_PROXY", "another.example.org")
+    other = listener.OutletProcess(wanted, directory, entrance=False)
+    with contextlib.ExitStack() as stack:
+        for leave in (directory.close, first.leave, same.leave, other.leave):
+            stack.callback(leave)
+        reached = await first.ensure()
+        assert (await same.ensure(), same._child) == (reached, None)
+        assert await other.ensure() == reached
+        assert first._child is not None
+        assert first._child.wait(PATIENCE) == 0
+        killed = other._child
+        assert killed is not None
+        killed.kill()
+        killed.wait()
+        assert await other.ensure() == reached
+        assert other._child is not killed
 
 
 async def test_client_and_server_by_ipv6(tmp_path: Path) -> None:
@@ -358,14 +387,14 @@ async def test_client_and_server_by_ipv6(tmp_path: Path) -> None:
 
         through = relay.Relay(look, 1)
         try:
-            streams = await made.server.dial(await through.start("::1", [0]), host="::1")
+            streams = await made.server.dial(await through.start("::1", 0), host="::1")
             assert await made.says(streams, b"one\n") == b"ONE\n"
         finally:
             await through.close()
             server.close()
     directory = StateDirectory(tmp_path / "state")
     directory.hold()
-    async with listener.open_relay(Wanted.model_validate({"listen": "[::1]:0"}), directory) as reached:
+    async with opened(directory, listen="[::1]:0") as reached:
         assert relayed(ServerAddress("grpcs://[fd00::9]:8443", NAME), reached).url == f"grpcs://{reached}"
         assert reached.startswith("[::1]:")
     directory.close()

@@ -22,6 +22,7 @@ from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects
 from umbel_operator.agent.outlet.relay import Relay
 from umbel_operator.agent.outlet.routes import RouteAddress, Routes, routes_of_pods
 from umbel_operator.agent.policy import decide
+from umbel_operator.agent.summary import sections
 
 OTHER = "other.default.umbel.internal"
 SERVICE = {"spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 8443}], "selector": {"name": "outlet"}}}
@@ -44,7 +45,7 @@ async def outlet(hub: Hub, table: Routes) -> AsyncIterator[tuple[Relay, int]]:
     relay, silo = Relay(look, 8), hub.admit("a")
     relay.entrance = lambda: silo
     try:
-        yield relay, await relay.start(LOCAL, [0])
+        yield relay, await relay.start(LOCAL, 0)
     finally:
         await relay.close()
 
@@ -195,4 +196,21 @@ def test_the_policy_allows_only_those_servers() -> None:
 async def test_a_site_file_for_the_other_way_is_refused(site: Any, through_entrance: bool, words: str) -> None:
     opened = selection.OpenBackend(None, None, None)
     with pytest.raises(CliError, match=words):
-        await opened.outlet(site, object if through_entrance else None).__aenter__()
+        await opened.outlet(site, entrance=through_entrance).__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("site", "words", "opened"),
+    [
+        (site_file(process={"python": "/p"}), "can connect anywhere that its machine can", ""),
+        (site_file(slurm={"python": "/p", "relay": {"listen": "10.0.0.1:0"}}), "can connect anywhere that", ""),
+        (site_file(), "can connect anywhere on these ports: those of DNS, 8443, the one that the hub chooses", ""),
+        (site_file(network={"outlet": "outlet"}), "and nowhere else, not even to DNS", ""),
+        (site_file(network={"outlet": "outlet", "egress": [DATABASE]}), "also opens DNS", "10.1.0.0/16 port 5432"),
+        (with_servers(), "(203.0.113.0/24 port 8443 or 30443, 2001:db8::/32), not even to DNS", ""),
+    ],
+)
+def test_the_owners_page_says_where_the_code_can_connect(site: Any, words: str, opened: str) -> None:
+    said = sections._network(site, site.datasets[client().dataset])
+    assert words in said.words
+    assert said.given == opened

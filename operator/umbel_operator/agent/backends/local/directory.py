@@ -2,7 +2,7 @@
 
 <agent's state directory>
   agent.lock
-  relay.port
+  relay.port        and outlet.token, outlet.lock, outlet.log: if the clients connect through the outlet
   privacy/          the agent's signing key, and the ledgers
   clients/<client>-<job's uid>/
     owner.json      the client and the job that the folder belongs to

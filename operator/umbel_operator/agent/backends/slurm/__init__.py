@@ -9,5 +9,4 @@ container     the same in the job's image: pure
 queue         the scheduler's queue as it was seen last
 backend       observes the clients and carries out the actions
 scheduler/    Slurm's commands: their options, output and errors
-relay/        connects compute nodes that have no route out with the jobs' servers
 """

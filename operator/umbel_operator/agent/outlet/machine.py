@@ -1,0 +1,93 @@
+"""The outlet's process on a machine or a login node. `listener` starts it.
+
+It reads the clients' servers and the silo's key from the state directory, so it needs no agent. It ends when the agent
+wants another outlet, or when its agent has ended and no client needs it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import json
+import os
+import socket
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from umbel_operator import logs
+from umbel_operator.agent.backends.local.directory import ClientFolder, StateDirectory
+from umbel_operator.agent.join.decisions import JoinError
+from umbel_operator.agent.join.store import FileStore
+from umbel_operator.agent.outlet.relay import Relay
+from umbel_operator.agent.outlet.routes import Routes, routes
+from umbel_operator.stopping import until_stopped
+
+WANTED = "outlet.token"  # in the state directory: the token of the outlet that is to run
+LOOK_SECONDS = 2.0
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class OutletStart:
+    """What the agent tells its outlet. ``agent``: its process id. ``sockets``: file descriptors that listen.
+    ``entrance``: whether the silo has joined through one."""
+
+    directory: str
+    token: str
+    agent: int
+    sockets: list[int]
+    connections: int
+    entrance: bool
+
+    def text(self) -> str:
+        return json.dumps(dataclasses.asdict(self))
+
+
+def read(path: Path) -> str:
+    """Returns "" if there is no such file. Raises OSError."""
+    try:
+        return path.read_text("ascii", "replace")
+    except FileNotFoundError:
+        return ""
+
+
+def is_needed(folders: Iterable[ClientFolder]) -> bool:
+    """Whether a client was started, and has not learned of its job's end."""
+    return bool(routes(kept for kept in folders if kept.report is None))
+
+
+async def serve(start: OutletStart) -> None:
+    directory = StateDirectory(Path(start.directory))
+
+    async def look() -> Routes:
+        if start.entrance:
+            try:
+                kept = await FileStore(directory.path).load()
+            except JoinError as error:
+                raise OSError(str(error)) from None
+            if kept is None or not kept.joined or (entrance := kept.entrance()) is None:
+                return {}
+            relay.entrance = lambda: entrance
+        return routes(await asyncio.to_thread(directory.all))
+
+    def is_over() -> bool:
+        with contextlib.suppress(OSError):  # a shared file system may fail for a moment
+            if read(directory.path / WANTED) != start.token:
+                return True
+            return os.getppid() != start.agent and not is_needed(directory.all())
+        return False
+
+    async with contextlib.AsyncExitStack() as stack:
+        relay = Relay(look, start.connections)
+        stack.push_async_callback(relay.close)
+        await relay.accept([socket.socket(fileno=number) for number in start.sockets])
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            if await asyncio.to_thread(is_over):
+                return
+
+
+if __name__ == "__main__":
+    logs.set_up()
+    asyncio.run(until_stopped(serve(OutletStart(**json.loads(sys.argv[1])))))
