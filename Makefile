@@ -100,6 +100,7 @@ bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations
 	$(PY) benchmarks/segmentation.py
 	$(PY) benchmarks/dp_sgd.py
 	$(PY) benchmarks/slow_links.py
+	$(PY) benchmarks/entrance.py
 	$(PY) benchmarks/against_peers/versus.py
 
 bench-science: .venv/.frameworks  ## published results of federated learning, tried again in simulations

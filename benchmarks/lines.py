@@ -90,11 +90,11 @@ async def run(lines: Sequence[Line], work: Work) -> list[dict[str, Any]]:
                 shape = relay.Shape(line.mbit, line.trip / 2000, drops_every=line.drops)
                 through = await stack.enter_async_context(relay.Shaped(address, shape).listening())
                 clients.append(server.client(silo, f"{scheme}/{through}"))
-            await asyncio.to_thread(_ended, server.process, clients)
+            await asyncio.to_thread(ended, server.process, clients)
         return server.history()
 
 
-def _ended(server: subprocess.Popen[bytes], clients: Sequence[subprocess.Popen[bytes]]) -> None:
+def ended(server: subprocess.Popen[bytes], clients: Sequence[subprocess.Popen[bytes]]) -> None:
     """Waits for the server, then stops the clients. One that was too slow for the final model would redial for ever."""
     server.wait()
     for client in clients:
