@@ -136,6 +136,7 @@ nav:
       - reference/simulation.md
       - reference/server.md
       - reference/objects.md
+      - reference/direct.md
       - reference/slurm.md
       - reference/prometheus.md
       - reference/exact-results.md
