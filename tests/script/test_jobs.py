@@ -147,14 +147,6 @@ def test_a_preflight_finds_a_mistake_before_round_1(tmp_path: Path) -> None:
     assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "PreflightFailed")
 
 
-def test_several_ranks_are_refused_before_round_1(tmp_path: Path) -> None:
-    manifest = (study := Study(tmp_path, [0])).manifest(*LINEAR)
-    said = command(
-        "run", manifest, f"--data=silo-1={study.data['silo-1']}", "--ranks=2", "--out", tmp_path / "run", fails=True
-    )
-    assert "a script cannot run as several ranks" in said
-
-
 @pytest.mark.parametrize(
     ("epochs", "spec"),
     [(1, {"rounds": ONCE}), (4, {"rounds": ONCE | AT_ONCE}), (1, {"rounds": ONCE, "silos": ["silo-1", TESTS]})],

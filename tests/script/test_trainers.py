@@ -42,6 +42,8 @@ class PlayedSilo:
         task: Fields for each task.
     """
 
+    ranks = 1
+
     def __init__(
         self,
         total: int = 99,
@@ -227,19 +229,6 @@ def test_a_test_silo_validates_each_model_as_a_training_silo_does(study: Study, 
     with mock.patch.object(script, "_role", "Evaluate"):
         assert_equal(tests.play(study, framework, ""), trains.model)
     assert (tests.steps, tests.counts, tests.losses) == ([], {32}, pytest.approx(trains.losses))
-
-
-def test_a_script_that_has_started_other_ranks_is_refused() -> None:
-    """torch's fake process group stands in for the second rank."""
-    import torch
-    from torch.testing._internal.distributed.fake_pg import FakeStore
-
-    torch.distributed.init_process_group("fake", rank=0, world_size=2, store=FakeStore())
-    try:
-        with pytest.raises(ScriptError, match="has started other ranks"):
-            next(ScriptRun(PlayedSilo()).rounds([0], torch.nn.Linear(1, 1), 1, (), 1))  # type: ignore[arg-type]
-    finally:
-        torch.distributed.destroy_process_group()
 
 
 def test_only_a_trainer_can_be_attached() -> None:

@@ -48,6 +48,16 @@ class ScriptTask:
     plain_mean: bool = False
 
 
+class RankPlace(NamedTuple):
+    """One of a silo's several ranks. ``device``: the number of its GPU. ``host``, ``port``: where the ranks meet."""
+
+    rank: int
+    size: int
+    device: int
+    host: str
+    port: int
+
+
 class ModelDescription(NamedTuple):
     """A script's model. ``tied`` has the names of each tensor, and ``addresses`` where torch keeps its values."""
 

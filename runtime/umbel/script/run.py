@@ -100,6 +100,8 @@ class ScriptRun:
         """Returns the link, for the run of a trainer that takes this one's place."""
         if self.started:
             raise ScriptError("`attach` is called after the training has begun; a script has one loop or one trainer")
+        if self._silo.ranks > 1:
+            raise ScriptError("`attach` does not work with several ranks; ask for one, or use `rounds` or `federate`")
         return self._silo
 
     def steps(self, loader: Iterable[T]) -> Iterator[T]:

@@ -9,12 +9,20 @@ from collections.abc import Iterable, Iterator
 from multiprocessing.connection import Connection
 from typing import Any
 
-from umbel.script.messages import STOP, Answer, Message, NamedArray, ScriptTask
+from umbel.script.errors import ScriptError
+from umbel.script.messages import STOP, Answer, LoopReached, Message, NamedArray, ScriptTask
 from umbel.sdk.reported_metrics import Remark
+
+OWN_RANKS = (
+    "the script has started other ranks, which would not get the global weights; let the silo start them, as torchrun "
+    "would, with --ranks or the resource umbel.dev/tasks"
+)
 
 
 class SiloLink:
     """The connection to the silo. ``task`` is the one that the script has to answer next."""
+
+    ranks = 1  # of the silo
 
     def __init__(self, connection: Connection) -> None:
         self.task = ScriptTask("initial")
@@ -25,6 +33,8 @@ class SiloLink:
 
     def answer(self, answer: Answer, tensors: Iterable[tuple[str, Any]] = ()) -> None:
         """Answers the task, and waits for the next one."""
+        if isinstance(answer, LoopReached) and _torch_ranks() > self.ranks:
+            raise ScriptError(OWN_RANKS)
         for name, array in tensors:
             self.send(NamedArray(name, array))
         sys.stdout.flush()  # the process may be ended while it waits
@@ -53,3 +63,8 @@ class SiloLink:
         except (EOFError, OSError):  # the silo is gone, and the script must not catch that and go on
             os._exit(1)
         return message
+
+
+def _torch_ranks() -> int:
+    dist = sys.modules.get("torch.distributed")
+    return dist.get_world_size() if dist and dist.is_available() and dist.is_initialized() else 1

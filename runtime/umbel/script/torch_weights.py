@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Collection, Sequence
 
 import torch
-from torch import distributed
 
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, by_plain_name, names_by_tensor, refuse_sharded
@@ -15,11 +14,6 @@ from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.script.weights import Named, Weights
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
-
-SEVERAL_RANKS = (
-    "the script has started other ranks, which would not get the global weights; train in one process, or use "
-    "`federate` with `parallel`"
-)
 
 
 class TorchWeights(Weights):
@@ -31,8 +25,8 @@ class TorchWeights(Weights):
 
     def __init__(self, module: torch.nn.Module) -> None:
         refuse_sharded(module, "is sharded, which a script's model cannot be; use `federate` with `parallel`")
-        if distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1:
-            raise ScriptError(SEVERAL_RANKS)
+        if isinstance(module, torch.nn.parallel.DistributedDataParallel):
+            module = module.module
         self._module = module
         self._first = {name: tensor for name, tensor in by_plain_name(module).items() if tensor.isfinite().all()}
         parameters = set(module.parameters())

@@ -42,13 +42,13 @@ def provided(parent: Path, *, alone: bool) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def for_child(parent: Path, *, shared: bool) -> Iterator[tuple[str, str]]:
+def for_child(parent: Path, *, shared: bool, alone: bool = True) -> Iterator[tuple[str, str]]:
     """Yields the arguments of `enter` for a child process. ``shared``: if this process has a working directory of its
-    own, the child gets the same."""
+    own, the child gets the same. ``alone``: as for `provided`."""
     if _entered and shared:
         yield _entered
         return
-    with _prepared(overlay := _overlay(parent, _entered[1] if _entered else ""), parent, alone=True):
+    with _prepared(overlay := _overlay(parent, _entered[1] if _entered else ""), parent, alone=alone):
         yield str(parent), str(overlay.source)
 
 

@@ -63,7 +63,8 @@ class Follower:
             answer = await self._process.ask(request, keep=keep)
             if request["ask"] == "perform":
                 self._process.finished_one()
-                fault, failure = answer.get("reason", ""), Failure.read(answer.get("failure"))
+                fault = "" if answer.get("done") else answer.get("reason", "")
+                failure = Failure.read(answer.get("failure"))
         except CodeFault as error:
             log.error("%s", error)
             fault, failure = f"`{request['ask']}` failed; its log says why", error.why

@@ -28,6 +28,7 @@ from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import CodeFault, Died, Process, ProcessError, Start, start
 from umbel.client.usercode.requests import ClientSetup, DeclinedReply, Message, to_message
 from umbel.common.failure import MEMORY, Failure
+from umbel.common.script_command import ScriptCommand
 from umbel.common.shielding import shielded
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
@@ -58,6 +59,7 @@ class Leader:
         self._lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._model_bytes = 0
         self._is_led = False  # the user's client is a `LedClient`
+        self._is_script = bool(ScriptCommand.of(process.setup.client))  # its ranks can only be started again together
         self._running = 0  # the current call, once every rank knows it
         self._stopped = 0  # the last call that has to stop
         self._background: set[asyncio.Task[None]] = set()
@@ -168,10 +170,10 @@ class Leader:
             answer = await self._ask_own_process(request, keep)
             if request["ask"] == "begin":
                 self._is_led = bool(answer)
-            elif request["ask"] == "perform" and answer.pop("out_of_step", False):
+            elif request["ask"] == "perform" and self._is_out_of_step(answer):
                 await self._end_processes()
                 return answer
-            if (faults := await self._faults()) and self._is_led:
+            if (faults := await self._faults()) and (self._is_led or self._is_script):
                 await self._end_processes()
         except ChannelError as error:
             raise Died(f"was given up: {error}") from None
@@ -183,6 +185,9 @@ class Leader:
         if faults:
             raise CodeFault(faults)
         return answer
+
+    def _is_out_of_step(self, answer: Message) -> bool:
+        return bool(answer.pop("out_of_step", False) or (self._is_script and answer.get("failure")))
 
     async def _with_parameters(self, request: Message) -> tuple[Message, dict[str, Flat]]:
         """Returns the request and the buffers that the other ranks need for it."""
@@ -207,9 +212,9 @@ class Leader:
             raise
         except CodeFault as error:
             self._failed("rank 0 failed", error.why)
-            await (self._end_processes() if self._is_led else self._faults())
+            await (self._end_processes() if self._is_led or self._is_script else self._faults())
             raise
-        if request["ask"] == "perform" and answer["kind"] == "declined":
+        if request["ask"] == "perform" and answer["kind"] == "declined" and not answer.get("done"):
             self._failed("rank 0 failed", Failure.read(answer.get("failure")))
         return answer
 

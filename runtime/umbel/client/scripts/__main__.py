@@ -30,13 +30,17 @@ def main() -> int:
     lifeline.hold()
     os.set_inheritable(descriptor := int(sys.argv[1]), False)
     connection = Connection(descriptor)
-    sys.argv, paths, seed, directory, script._declared, script._role = connection.recv()
+    sys.argv, paths, seed, directory, script._declared, script._role, place = connection.recv()
     file, silo = sys.argv[0], SiloLink(connection)
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)
-    script._run = EvaluatingRun(silo) if script._role == "Evaluate" else ScriptRun(silo)
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
     try:
+        if place:
+            from umbel.script.ranks import RankLink  # imports torch
+
+            silo = RankLink(connection, place)
+        script._run = EvaluatingRun(silo) if script._role == "Evaluate" else ScriptRun(silo)
         with seeding.while_importing(seed):  # alike in all silos, so that they make the same model
             runpy.run_path(file, run_name="__main__")
     except KeyboardInterrupt:

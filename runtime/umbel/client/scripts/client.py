@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import numpy as np
 
@@ -15,7 +16,7 @@ from umbel.client.scripts.process import ScriptProcess
 from umbel.common.script_command import DATA, ScriptCommand
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
-from umbel.script.messages import CORRECTION, MODEL, Answer, LoopReached, ScriptTask, Trained, Validated
+from umbel.script.messages import CORRECTION, MODEL, Answer, LoopReached, RankPlace, ScriptTask, Trained, Validated
 from umbel.script.weights import digest_of
 from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Unsuitable, Unsupported, Update
 from umbel.sdk.context import Context, changed
@@ -84,8 +85,6 @@ class ScriptClient(Client):
     # ---- in a silo
 
     def num_examples(self, ctx: Context) -> int:
-        if ctx.world_size > 1:
-            raise Unsuitable("a script cannot run as several ranks; use `federate` with `parallel`")
         return (self._started or self._running(ctx).started).examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -163,7 +162,13 @@ class ScriptClient(Client):
             data=ctx.data,
             role=ctx.role,
             saved=saved,
+            place=_place(ctx) if ctx.world_size > 1 else None,
         )
+
+
+def _place(ctx: Context) -> RankPlace:
+    address, device = urlsplit(ctx.rendezvous), int(ctx.device.partition(":")[2] or ctx.local_rank)
+    return RankPlace(ctx.rank, ctx.world_size, device, address.hostname or "", address.port or 0)
 
 
 def _take(into: Any, array: Any) -> None:

@@ -16,7 +16,17 @@ from typing import Any
 from umbel.client.environment import workdir
 from umbel.common import lifeline
 from umbel.common.failure import CODE, KILLED, MEMORY, describe_end
-from umbel.script.messages import CHECKPOINT, STOP, Answer, EndedBadly, LoopReached, NamedArray, Nothing, ScriptTask
+from umbel.script.messages import (
+    CHECKPOINT,
+    STOP,
+    Answer,
+    EndedBadly,
+    LoopReached,
+    NamedArray,
+    Nothing,
+    RankPlace,
+    ScriptTask,
+)
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.data_names import NO_NAMES, DataNames
 from umbel.sdk.reported_metrics import Remark
@@ -38,6 +48,7 @@ class ScriptProcess:
         data: What `umbel.script.data` returns.
         role: What `umbel.script.role` returns.
         saved: The checkpoint, by any name, if there is one for a trainer to resume from.
+        place: Which rank it is, if the silo has several.
     """
 
     def __init__(
@@ -51,6 +62,7 @@ class ScriptProcess:
         data: DataNames = NO_NAMES,
         role: str = "Train",
         saved: Mapping[str, Any] | None = None,
+        place: RankPlace | None = None,
     ) -> None:
         self.ended = False
         self.saved = bytearray()  # the checkpoint that came with the last answer
@@ -59,7 +71,7 @@ class ScriptProcess:
         self.close = weakref.finalize(self, held.close)
         output = held.enter_context((folder / LOG).open("ab")) if folder and logged else None
         own = folder or Path(held.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
-        directory = held.enter_context(workdir.for_child(own, shared=folder is not None))
+        directory = held.enter_context(workdir.for_child(own, shared=folder is not None, alone=not place))
         self._connection, theirs = Pipe()
         held.enter_context(self._connection)
         with theirs:
@@ -73,7 +85,7 @@ class ScriptProcess:
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
-        request = (list(command), list(paths), seed, directory, data, role)
+        request = (list(command), list(paths), seed, directory, data, role, place)
         started = self._serve(request, {CHECKPOINT: saved or {}}, lambda *_: None, Progress())
         assert isinstance(started, LoopReached)
         self.started = started

@@ -25,7 +25,7 @@ STATISTICS = "track_running_stats"  # which Lightning turns off in a frozen Batc
 def federate(run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any], *given: Any, **named: Any) -> None:
     call = inspect.signature(fit).bind(*given, **named)
     if trainer.world_size > 1:
-        raise ScriptError("the Trainer has several ranks, which a script cannot have; set devices=1, or use `federate`")
+        raise ScriptError("the Trainer has several ranks, which `attach` cannot have; set devices=1, or use `federate`")
     if not (isinstance(trainer.val_check_interval, float) and trainer.val_check_interval == 1):
         raise ScriptError("val_check_interval would validate the silo's own model; use limit_train_batches instead")
     lightning = importlib.import_module("lightning.pytorch" if package == "lightning" else package)

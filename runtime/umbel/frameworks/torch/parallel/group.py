@@ -32,6 +32,16 @@ def check_devices(store: dist.Store, rank: int, size: int, device: torch.device)
         )
 
 
+def listen_on_loopback(host: str, port: int, rank: int) -> int | None:
+    """Makes ranks on one machine listen only on loopback, where torch would listen on all interfaces. Returns the
+    socket for the store of their rank 0."""
+    if host != LOOPBACK:
+        return None
+    for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
+        os.environ.setdefault(name, "lo0" if sys.platform == "darwin" else "lo")
+    return None if rank else socket.create_server((host, port)).detach()
+
+
 class RankGroup:
     """The ranks of one client. All of them have to call each method, in the same order.
 
@@ -58,12 +68,7 @@ class RankGroup:
         self._messages = dist.new_group(backend="gloo")
 
     def _store(self, host: str, port: int) -> dist.Store:
-        """Ranks on one machine listen only on loopback. By default, torch would listen on all interfaces."""
-        listening = None
-        if host == LOOPBACK:
-            for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
-                os.environ.setdefault(name, "lo0" if sys.platform == "darwin" else "lo")
-            listening = None if self.rank else socket.create_server((host, port)).detach()
+        listening = listen_on_loopback(host, port, self.rank)
         return dist.TCPStore(host, port, self.size, not self.rank, dist.default_pg_timeout, master_listen_fd=listening)
 
     def number(self, own: int, source: int = 0) -> int:

@@ -1,0 +1,91 @@
+"""A script with its own DistributedDataParallel, on the ranks of its silo.
+
+Each process needs seconds to import torch. So there is one whole job, and in the other tests torch's fake process group
+stands in for rank 0.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from multiprocessing import Pipe
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import pytest
+from commands import umbel as command
+from safetensors.numpy import load_file
+
+from umbel.script.errors import ScriptError
+from umbel.script.messages import LoopReached, ModelDescription, Nothing, RankPlace, ScriptTask, Validated
+from umbel.script.run import ScriptRun
+from umbel.script.silo_link import SiloLink
+
+from .study import Study
+
+pytestmark = pytest.mark.frameworks
+
+REACHED = LoopReached(40, ModelDescription({}, []), "train.py")
+
+
+def test_two_ranks_train_the_model_of_one(tmp_path: Path) -> None:
+    study, words = Study(tmp_path, [1]), ("with_ddp.py", "{data}")
+    expected = study.alone(*words)
+    command(
+        "run", study.manifest(*words), f"--data=silo-1={study.data['silo-1']}", "--ranks=2", "--out", tmp_path / "r"
+    )
+    model = load_file(tmp_path / "r/model.safetensors")
+    assert model.keys() == expected.keys()
+    for name, array in model.items():
+        np.testing.assert_allclose(array, expected[name], atol=1e-5, err_msg=name)
+
+
+@pytest.fixture
+def link() -> Iterator[SiloLink]:
+    """That of rank 1."""
+    from umbel.script.ranks import RankLink
+
+    ours, theirs = Pipe()
+    with ours, theirs, mock.patch.dict(os.environ):
+        yield RankLink(theirs, RankPlace(1, 2, 1, "127.0.0.1", 0))
+
+
+@pytest.fixture
+def group() -> Iterator[None]:
+    import torch
+    from torch.testing._internal.distributed.fake_pg import FakeStore
+
+    torch.distributed.init_process_group("fake", rank=1, world_size=2, store=FakeStore())
+    yield
+    torch.distributed.destroy_process_group()
+
+
+def first_rank_says(*values: float) -> Any:
+    return mock.patch("torch.distributed.all_gather", lambda rows, own, group: rows[0].copy_(own.new_tensor(values)))
+
+
+def test_a_script_that_does_not_use_the_ranks_is_refused(link: SiloLink) -> None:
+    with pytest.raises(ScriptError, match="the silo has 2 ranks, but the script does not use them"):
+        link.answer(REACHED)
+    with pytest.raises(ScriptError, match="`attach` does not work with several ranks"):
+        ScriptRun(link).hand_over()
+
+
+def test_a_script_that_has_started_other_ranks_is_refused(group: None) -> None:
+    ours, theirs = Pipe()
+    with ours, theirs, pytest.raises(ScriptError, match="has started other ranks"):
+        SiloLink(theirs).answer(REACHED)
+
+
+def test_ranks_stop_together_and_have_to_report_the_same(link: SiloLink, group: None) -> None:
+    link.task = ScriptTask("evaluate", metrics=["loss"])
+    for stopped in (False, True):
+        with first_rank_says(1, stopped, 0):
+            assert link.is_stopped() == stopped
+    with first_rank_says(3, 20, 0.5):
+        with pytest.raises(ScriptError, match="the ranks give `report` different numbers"):
+            link.answer(Validated(20, {"loss": 0.6}))
+        with pytest.raises(ScriptError, match="rank 0 is in `report`, but rank 1 has left out `report`"):
+            link.answer(Nothing())
