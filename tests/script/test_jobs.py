@@ -53,6 +53,8 @@ def test_unlike_silos_lower_their_rate_and_stop_together_in_every_way_to_run(tmp
         for silo in study.data:
             np.testing.assert_allclose(result(run.path / "silos" / silo)["seen"].ravel(), losses, atol=1e-5)
     assert [outcomes(run).count("Abandoned") for run in (simulated, real, masked)] == [0, 1, 0]
+    said = "one silo has resumed its script from a checkpoint"
+    assert [said in (run.path / "report.html").read_text() for run in (simulated, real, masked)] == [False, True, False]
     assert real.model["w"].tolist() == simulated.model["w"].tolist()
 
 

@@ -34,6 +34,7 @@ def test_a_script_equals_its_plain_run(tmp_path: Path, command: str, dies: bool)
         study.mark("silo-2", "dies")
     run = study.simulate(*command.split(), rounds={"quorum": 2})
     assert (run.outcome, outcomes(run).count("Abandoned")) == ("Complete", dies)
+    assert ("has resumed its script" in (run.path / "report.html").read_text()) == dies
     assert len(run.model) >= 2
     for name, array in run.model.items():
         np.testing.assert_allclose(array, plain[name], atol=1e-4, err_msg=name)

@@ -247,6 +247,7 @@ class CheckedClient(UserCodeCaller):
             trained.scalars[0],
             cut_short=bool(trained.cut_short),
             columns=trained.columns.get(0, ()),
+            resumed=bool(trained.resumed),
         )
         return reply, trained.states[0]
 

@@ -128,6 +128,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         steps_done=result.steps_done,
         steps_planned=result.steps_planned,
         cut_short=result.cut_short,
+        resumed=result.resumed,
         gradients=result.gradients,
         scalars=result.scalars,
         receipt=result.receipt,

@@ -145,6 +145,8 @@ class UserCodeCaller(ABC):
             into.uncorrected[place] = terms.uncorrected
         if progress.partial and not progress.planned:
             into.cut_short.add(place)
+        if progress.resumed:
+            into.resumed.add(place)
         if progress.columns:
             into.columns[place] = progress.columns
 

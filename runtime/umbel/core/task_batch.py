@@ -132,7 +132,8 @@ class TrainedBatch:
     ``failed`` says, by row, why a client has no update. ``cut_short`` has the rows whose training the deadline ended,
     and whose planned number of steps is unknown. ``uncorrected`` names, by row, the tensors to whose gradients the
     training has not added `TaskBatch.correction`. ``remarks`` are for the person who runs a simulation.
-    ``columns`` names, by row, the model's inputs, if they came from a DataFrame.
+    ``columns`` names, by row, the model's inputs, if they came from a DataFrame. ``resumed`` has the rows whose script
+    has resumed from a checkpoint.
     """
 
     models: Bytes
@@ -145,6 +146,7 @@ class TrainedBatch:
     remarks: list[str] = field(default_factory=list)
     replies: Bytes | None = None
     cut_short: set[int] = field(default_factory=set)
+    resumed: set[int] = field(default_factory=set)
     uncorrected: dict[int, set[str]] = field(default_factory=dict)
     columns: dict[int, Sequence[str]] = field(default_factory=dict)
 

@@ -47,6 +47,7 @@ class UpdateArrived:
 
     The engine answers in the same call, with either `Fold` or `Reject`. ``norm``: the 2-norm of the trained components.
     ``scalars``: the metrics that came with the update. ``cut_short``: it is partial, although its plan is unknown.
+    ``resumed``: it comes from a script that has resumed from a checkpoint.
     """
 
     silo: str
@@ -59,6 +60,7 @@ class UpdateArrived:
     norm: float
     scalars: Mapping[str, float]
     cut_short: bool = False
+    resumed: bool = False
 
     @property
     def partial(self) -> bool:

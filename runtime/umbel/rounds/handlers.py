@@ -134,6 +134,7 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
+    state.saved.resumed |= event.resumed and state.terms.has_script
     examples = state.attempt.cohort[event.silo].examples
     state.actions.append(do.Fold(event.silo, state.attempt.round, state.attempt.number, examples, scale))
 

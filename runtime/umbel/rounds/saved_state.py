@@ -19,6 +19,9 @@ from umbel.rounds.stopping import EarlyStopping
 UNCHANGED = "but no silo has changed the model: check that the client trains the weights that it returns"
 # The ends of the message if the scripts of a job have not all ended in the same round.
 SOME_ENDED, TOO_FEW = "lacked silos whose scripts had ended", "too few to go on"
+# Said only at the end, and of no silo by name, since nobody may learn what a silo did in a particular round.
+RESUMED = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
+WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, RESUMED)
 
 
 @dataclass(slots=True)
@@ -38,6 +41,7 @@ class SavedState:
     evaluations: int = 0
     unchanged: int = 0  # committed rounds whose updates did not change the model
     some_ended: int = 0  # committed rounds without the silos whose scripts had ended
+    resumed: bool = False  # an update has come from a script that had resumed from a checkpoint
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
@@ -88,6 +92,7 @@ class SavedState:
             **({"charged": [self.trainings, self.evaluations]} if self.trainings or self.evaluations else {}),
             **({"unchanged": self.unchanged} if self.unchanged else {}),
             **({"some_ended": self.some_ended} if self.some_ended else {}),
+            **({"resumed": True} if self.resumed else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
@@ -104,6 +109,7 @@ class SavedState:
             evaluations=evaluations,
             unchanged=data.get("unchanged", 0),
             some_ended=data.get("some_ended", 0),
+            resumed=data.get("resumed", False),
             ending=tuple(data.get("ending", ())),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),

@@ -15,7 +15,7 @@ from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import SOME_ENDED, UNCHANGED
+from umbel.rounds.saved_state import RESUMED, SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -57,6 +57,8 @@ def _finish_job(state: State, end: do.Finish) -> None:
         saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
     if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
+    if end.outcome == "Complete" and saved.resumed:
+        saved.message += f"; {RESUMED}"
     _announce_end(state)
 
 

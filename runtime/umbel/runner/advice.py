@@ -14,7 +14,7 @@ from umbel.aggregation.departures import unexplained
 from umbel.client import notices
 from umbel.job import FederatedJob
 from umbel.rounds import reasons
-from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
+from umbel.rounds.saved_state import UNCHANGED, WARNINGS
 from umbel.runner.processes import see
 from umbel.runner.progress import NOTHING, NewRounds, Presenter
 from umbel.runner.status import Status
@@ -101,7 +101,7 @@ class AdvisingPresenter:
             if record.below_threshold and self._is_new("withheld"):
                 yield self._threshold(record.invited)
             yield from (f"round {record.round}: {text}" for text in unexplained(record.departures, self._once))
-        if status.message.endswith((UNCHANGED, SOME_ENDED, TOO_FEW)) and self._is_new(UNCHANGED):
+        if status.message.endswith(WARNINGS) and self._is_new(UNCHANGED):
             yield status.message
 
     def _threshold(self, invited: int) -> str:

@@ -39,6 +39,7 @@ class RunFacts:
         tables: The settings for each dataset's table.
         sorted_config: False for a run that began before the mappings in `config` were sorted. `umbel.job.load` then
             keeps their order.
+        resumed: The script of some silo has resumed from a checkpoint.
     """
 
     uid: str
@@ -52,6 +53,7 @@ class RunFacts:
     partitions: list[str] = field(default_factory=list)
     tables: dict[str, dict[str, Any]] = field(default_factory=dict)
     sorted_config: bool = False
+    resumed: bool = False
 
 
 class RunDirectory:

@@ -25,6 +25,7 @@ from umbel.manifest.risks import ineffective
 from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms
 from umbel.report import records
 from umbel.report.units import as_best, short
+from umbel.rounds.saved_state import RESUMED
 from umbel.runner import debugging, final_rows, program_results, tables
 from umbel.runner.advice import AdvisingPresenter, SiloNotices
 from umbel.runner.directory import RunDirectory
@@ -143,6 +144,7 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
         run.facts.outcome, run.facts.reason = "Failed", "the server could not start; see server.log"
     elif not stopped:
         run.facts.outcome, run.facts.reason = result.outcome, result.reason
+        run.facts.resumed = result.status is not None and RESUMED in result.status.message
         final_rows.store(run, result.status.silos if result.status else (), result.failures)
     # Unless the server has ended the job, its last status may be older than its newest checkpoint.
     final = result.status if result.status and result.status.phase in TERMINAL else None

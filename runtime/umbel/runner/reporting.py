@@ -12,6 +12,7 @@ from umbel.manifest.notation import scalar
 from umbel.report import page as report_page
 from umbel.report import records
 from umbel.report.units import in_seconds
+from umbel.rounds.saved_state import RESUMED
 from umbel.runner import final_rows, program_results
 from umbel.runner.directory import RunDirectory
 from umbel.runner.restarts import without_silos
@@ -33,7 +34,7 @@ def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None
     report = report_page.Report(
         job=job.metadata.name,
         outcome=run.facts.outcome,
-        reason=without_silos(run.facts.reason),
+        reason=without_silos(run.facts.reason) + f": {RESUMED}" * run.facts.resumed,
         total=job.spec.rounds.total,
         settings={**dict(settings(job)), **(dict(simulated(plan)) if plan else {}), **dict(_origin(run))},
         records=records.read(run.history),

@@ -249,6 +249,7 @@ class Simulator:
             examined.norm,
             scalars,
             place in trained.cut_short,
+            place in trained.resumed,
         )
         self._arriving = trained.states[place]
         columns = trained.columns.get(place, ())

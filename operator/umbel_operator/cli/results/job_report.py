@@ -13,6 +13,7 @@ from umbel.energy.settings import Energy
 from umbel.job import FederatedJob, parse, resolve
 from umbel.report import records
 from umbel.report.page import Report
+from umbel.rounds.saved_state import RESUMED
 from umbel.runner.reporting import settings
 from umbel_operator import names
 from umbel_operator.cli.results.volumes import ModelVolume, read_files
@@ -63,7 +64,8 @@ def _outcome(volume: ModelVolume, live: Object | None) -> tuple[str, str]:
     for outcome in ("Complete", "Failed"):
         if is_true(conditions, outcome):
             found = find(conditions, outcome)
-            return outcome, str(found.get("message") or found.get("reason") or "") if outcome == "Failed" else ""
+            said = str(found.get("message") or found.get("reason") or "")
+            return outcome, said if outcome == "Failed" or RESUMED in said else ""
     return "", ""
 
 

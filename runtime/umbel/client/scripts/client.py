@@ -51,6 +51,7 @@ class ScriptClient(Client):
         self._started: LoopReached | None = None
         self._untold: tuple[Remark, ...] = ()  # those of an evaluation are passed on with the next training
         self._version = -1  # the newest one that the process has got
+        self._resumed = False
 
     def close(self) -> None:
         if self._process is not None:
@@ -99,7 +100,7 @@ class ScriptClient(Client):
         terms.used, terms.corrected = True, set(trained.corrected)
         if trained.done or trained.paused:
             progress.report(trained.done, trained.planned or None)
-        progress.stopped = trained.paused
+        progress.stopped, progress.resumed = trained.paused, self._resumed
         ctx.state[SAVED] = np.frombuffer(self._running(ctx).saved, np.uint8)
         if self.restarts:
             self.close()
@@ -130,7 +131,7 @@ class ScriptClient(Client):
                 _check_layout(process.started, parameters)
             if saved and not process.started.has_trainer:
                 task = replace(task, saved=saved[SAVED].tobytes())
-            self._version = version
+            self._version, self._resumed = version, self._resumed or bool(saved)
             task = replace(task, round=ctx.round, digest=digest_of(parameters.items()), plain_mean=_is_plain_mean(ctx))
             task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
             tensors = {MODEL: parameters, CORRECTION: ctx._terms.correction or {}}

@@ -101,6 +101,7 @@ class TrainingReply:
     receipt: int = 0
     cut_short: bool = False
     columns: Sequence[str] = ()
+    resumed: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
-from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
+from umbel.rounds.saved_state import RESUMED, WARNINGS
 from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
@@ -139,6 +139,7 @@ def _train(
         except Exception:  # its text may quote a client's data, which a report never does
             _conclude(run, "Failed", "an exception ended the simulation")
             raise
+    run.facts.resumed = simulator.end is not None and RESUMED in simulator.end.message
     _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason)
     if ended.outcome == "Complete":
         progress.checkpoints.remove()
@@ -220,7 +221,7 @@ class _Progress:
             self._write_model()
         self._show()
         end = simulator.end
-        if end and end.message.endswith((UNCHANGED, SOME_ENDED, TOO_FEW)):
+        if end and end.message.endswith(WARNINGS):
             self._presenter.note(end.message)
         outcome = end.outcome if end and not stopped else STOPPED
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""

@@ -168,7 +168,8 @@ class UpdateReceiver:
         def counted() -> None:
             self._traffic.residences.append(self._clock() - update.since)
 
-        arrival = Arrival(ev.UpdateArrived(upload.silo, *upload.token, 0, 0, False, 0.0, {}), update.buffer)
+        event = ev.UpdateArrived(upload.silo, *upload.token, 0, 0, False, 0.0, {}, resumed=header.resumed)
+        arrival = Arrival(event, update.buffer)
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
@@ -197,6 +198,7 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         steps_done=header.steps_done,
         steps_planned=header.steps_planned,
         cut_short=header.cut_short,
+        resumed=header.resumed,
         gradients=header.gradients,
         norm=norm,
         scalars=dict(header.scalars),
