@@ -2,6 +2,8 @@
 
 Nothing is selected, sent or averaged, so that the round engine has no part in it. A round is one call of the client's
 training on all its data, as in the federation. The models are evaluated by the same clients.
+
+A script may end before the last round. A silo's model then stays as it is, and its last validation goes on counting.
 """
 
 from __future__ import annotations
@@ -14,12 +16,13 @@ from umbel.aggregation.release import Reducer
 from umbel.core.best import better
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
-from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch, row
+from umbel.core.task_batch import Bytes, Measurement, TaskBatch, TrainedBatch, row
 from umbel.privacy.server import releaser_of
 from umbel.rounds import actions as do
 from umbel.rounds.actions import RoundOutcomes
+from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import panel_of
-from umbel.rounds.reasons import ALL_ROUNDS_COMMITTED
+from umbel.rounds.reasons import ALL_ROUNDS_COMMITTED, SCRIPTS_ENDED
 from umbel.rounds.view import View
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import ClientError, Clients
@@ -54,6 +57,7 @@ class Baseline(ABC):
         self.panel = [name for name, count in zip(names, counts, strict=True) if count and name not in test_silos]
         self.measured: list[Mapping[str, float]] = []
         self.best: dict[str, Any] = {}
+        self._validated: dict[str, Measurement] = {}  # the last answer of each silo's script
         self._devices = Devices(plan, takes_partial=False, examples=clients.count)
 
     def view(self) -> View:
@@ -65,9 +69,11 @@ class Baseline(ABC):
         total, every = self.plan.job.spec.rounds.total, self.plan.job.spec.evaluation.every_rounds
         while self.version < total:
             record = RoundRecord(self.version + 1, 1, self.now, outcome="Committed", mark=self.now)
-            self._train(record.round)
+            if not (trainers := self._train(record.round)) and self.trained_by:
+                self.end = do.Finish("Complete", SCRIPTS_ENDED, "")
+                return
             self.version = record.round
-            record.counts = RoundOutcomes(self.trained_by, self.trained_by, 0, 0, {}, 0, 0)
+            record.counts = RoundOutcomes(trainers, trainers, 0, 0, {}, 0, 0)
             seconds = self.seconds()
             record.seconds["train"], record.client_seconds = max(seconds, default=0.0), sum(seconds)
             self.now += record.seconds["train"]
@@ -88,7 +94,9 @@ class Baseline(ABC):
         self.model = snapshot.model
         self.restore_states(snapshot.clients)
 
-    def _train(self, round: int) -> None:
+    def _train(self, round: int) -> int:
+        """Returns the number of trainers, without those whose scripts have ended."""
+        trainers = self.trained_by
         works = (
             TaskBatch(
                 self.start_of(silos),
@@ -103,9 +111,13 @@ class Baseline(ABC):
         )
         for work, trained in self.clients.train_each(works):
             for place, fault in trained.failed.items():
-                self._complain(f"{work.silos[place]}: {fault}")
-            self._step(work, trained)
-            self.keep(work, trained)
+                trainers -= fault == DONE
+                if fault != DONE:
+                    self._complain(f"{work.silos[place]}: {fault}")
+            if trainers:
+                self._step(work, trained)
+                self.keep(work, trained)
+        return trainers
 
     def _step(self, work: TaskBatch, trained: TrainedBatch) -> None:
         """Turn gradients into models, by one step of gradient descent with the strategy's learning rate."""
@@ -117,27 +129,35 @@ class Baseline(ABC):
                 after[name][...] = before[name].astype(float) - rate * after[name].astype(float)
 
     def _evaluate(self, record: RoundRecord) -> None:
-        found = self._evaluated()
-        record.take("evaluate", self._releaser.release("evaluate", record.round, found))
+        if (found := self._evaluated()) is None:
+            return
+        record.take("evaluate", released := self._releaser.release("evaluate", record.round, found))
+        if self.plan.job.spec.app.script:
+            self.clients.published = {**self.clients.published, **released.values}
         missing = len(self.panel) - found.members
         record.evaluation = {"silos": found.members, "missing": missing, "examples": found.examples}
         if not missing and (value := better(self.plan.job, record.evaluate, self.best)):
             record.best = self.best = {"round": record.round, **value}
 
-    def _evaluated(self) -> Reducer:
-        found, self.measured = self._releaser.reducer(), []
+    def _evaluated(self) -> Reducer | None:
+        """Returns None if no script has validated this round."""
+        found, self.measured, skipped = self._releaser.reducer(), [], 0
         works = (
             TaskBatch(self.start_of(silos), self.version, self.version, silos, states=self.states(silos))
             for silos in self._batches(self.panel)
         )
         for work, answers in self.clients.evaluate_each(works):
-            for silo, answer in zip(work.silos, answers, strict=True):
-                if isinstance(answer, str):
-                    self._complain(f"{silo}: {answer}")
-                else:
+            for silo, given in zip(work.silos, answers, strict=True):
+                skipped += given == DONE
+                answer = self._validated.get(silo, given) if given == DONE else given
+                if isinstance(answer, Measurement):
                     found.add(answer.examples, answer.metrics)
                     self.measured.append(answer.metrics)
-        return found
+                    if self.plan.job.spec.app.script:
+                        self._validated[silo] = answer
+                elif answer != DONE:
+                    self._complain(f"{silo}: {answer}")
+        return None if 0 < skipped == len(self.panel) else found
 
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating each trained model on the central test set."""

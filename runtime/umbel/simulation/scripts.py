@@ -1,16 +1,22 @@
-"""Simulates the silos of a job with a script. Each has the script in a process of its own, as a real silo does."""
+"""Simulates the silos of a job with a script. Each has the script in a process of its own, as a real silo does.
+
+In the baseline `local`, each script gets its own metrics back in place of the pooled ones. In the baseline `central`,
+one more script trains on all data, and those of the silos only validate its models, as in test silos.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from umbel.client.scripts.client import ScriptClient
-from umbel.core.task_batch import JoinedJob, TaskBatch
+from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
 from umbel.sdk.steps import Progress
 from umbel.simulation.clients import ClientError
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.settings import SimulationPlan
+from umbel.simulation.settings import CENTRAL, FILE, SimulationPlan
 from umbel.simulation.simulator import Simulator
 
 
@@ -20,6 +26,21 @@ class ScriptedSilos(OneByOne):
     def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
         app.logged = True
         super().__init__(app, plan, job)
+        self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
+
+    def measure(self, work: TaskBatch) -> list[Measurement | str]:
+        found = super().measure(work)
+        for silo, answer in zip(work.silos, found, strict=True):
+            if isinstance(answer, Measurement) and self.plan.baseline == "local":
+                self._own[silo] = {**self._own.get(silo, {}), **{n: float(v) for n, v in answer.metrics.items()}}
+        return found
+
+    def context(self, silo: str, fields: dict[str, Any]) -> Context:
+        if self.plan.baseline == "local":
+            fields = {**fields, "_published": self._own.get(silo, {})}
+        elif self.plan.baseline and silo != CENTRAL:
+            fields = {**fields, "role": "Evaluate"}
+        return super().context(silo, fields)
 
     def finish(self, newest_for: Callable[[str], TaskBatch], complain: Callable[[str], None]) -> None:
         for silo, app in self._copies.items():
@@ -48,7 +69,6 @@ def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
     rounds = plan.job.spec.rounds
     refused = {
         "a population": not plan.silos,
-        "a baseline": bool(plan.baseline),
         "a central test set": bool(plan.settings.test),
         "a sample of the silos in each round": (rounds.updates or 0) < len(plan.job.spec.quorum_silos)
         or rounds.mode == "Buffered",
@@ -56,3 +76,6 @@ def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
     }
     for what in (what for what, is_asked in refused.items() if is_asked):
         raise ClientError(f"spec.app.script: cannot be simulated with {what}; leave that out, or use `federate`")
+    command = plan.job.spec.app.command
+    if plan.baseline == "central" and command and command.reads_data and not plan.dataset_for(CENTRAL).path:
+        raise ClientError(f"{FILE}: central: the dataset {plan.settings.central} has no path; give it one in `data`")

@@ -17,6 +17,8 @@ from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.simulated.compare_jobs import PreparedJob, evaluators_of
 from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.simulation_checks import check_plan
+from umbel.simulation.clients import ClientError
+from umbel.simulation.scripts import refuse_settings
 from umbel.simulation.settings import SimulationPlan
 from umbel.simulation.sites import MOST_SILOS
 
@@ -38,7 +40,12 @@ class ComparisonRunner:
         self, jobs: Mapping[str, PreparedJob], target: Target | None, out: Path | None, *, local: bool
     ) -> None:
         for prepared in jobs.values():
-            check_plan(prepared.plans[0], local=local)
+            check_plan(plan := prepared.plans[0], local=local)
+            if plan.job.spec.app.script:
+                try:
+                    refuse_settings(plan, spread=not local)
+                except ClientError as error:
+                    raise CliError(str(error)) from None
         self._jobs = jobs
         self._has_baseline = any(prepared.plans[0].baseline for prepared in jobs.values())
         self.target = target
