@@ -49,7 +49,7 @@ def main() -> int:
         if not isinstance(error, SystemExit) or error.code:
             silo.send(_failed(error, os.path.basename(file)))
             return 1
-    if not (run := script._run).started:  # `attach` replaces it
+    if (run := script._run) is None or not run.started:  # `attach` replaces it
         silo.send(EndedBadly(NO_LOOP.format(os.path.basename(file)), True, CODE, ""))
         return 1
     run.end()
