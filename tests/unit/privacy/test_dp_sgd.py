@@ -17,7 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
-from umbel.frameworks.torch.dp_sgd import noise, probe
+from umbel.frameworks.torch.dp_sgd import gradients, noise, probe
 from umbel.privacy import randomness
 from umbel.privacy.budget import ORDERS, Allowance, _conversion
 
@@ -59,6 +59,19 @@ class Packed(nn.Module):
         lengths = 1 + (x[:, :2] > 0).sum(1)
         packed = pack_padded_sequence(x.view(-1, 3, 2), lengths, batch_first=True, enforce_sorted=False)
         return self.head(pad_packed_sequence(self.lstm(packed)[0], batch_first=True)[0].sum(1))
+
+
+class Bags(nn.Module):
+    """Its layer gets the words of all examples in one row. An example has one word or two."""
+
+    def __init__(self):
+        super().__init__()
+        self.bags = nn.EmbeddingBag(6, 3, mode="sum")
+
+    def forward(self, x):
+        lengths = 1 + (x[:, 0] > 0)
+        words = torch.cat([row.argsort()[:length] for row, length in zip(x, lengths, strict=True)])
+        return self.bags(words, lengths.cumsum(0) - lengths)
 
 
 def reflecting():
@@ -109,6 +122,7 @@ CASES = {
     "words": {"model": Words, "data": TOKENS},
     "recurrent": {"model": Recurrent},
     "packed": {"model": Packed},
+    "bags": {"model": Bags},
     "reflected padding": {"model": reflecting},
     "convolution": {"model": convolution},
     "frozen": {"model": frozen},
@@ -152,7 +166,8 @@ def by_hand(model, batches, loss=mean, optimizer=sgd, before_step=None, mu=0.0, 
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_script_equals_dp_sgd_by_hand(case):
+def test_a_script_equals_dp_sgd_by_hand(case, monkeypatch):
+    monkeypatch.setattr(gradients, "ROWS_AT_ONCE", 5)
     given, seen = dict(CASES[case]), []
     factory, data, local = given.pop("model", network), given.pop("data", DATA), given.pop("local", ())
     loader = DataLoader(data, 12, shuffle=True, collate_fn=lambda rows: seen.append(rows) or default_collate(rows))
@@ -178,6 +193,16 @@ def counting(data, batch_size, size=1, **loading):
 
     train = script(lambda model, x, y: -model(x).sum(), lambda model: torch.optim.SGD(model.parameters(), 1.0))
     return Silo(train, model, DataLoader(TensorDataset(data, data), batch_size, **loading))
+
+
+def test_a_large_batch_is_built_in_parts_and_neighbors_differ_by_the_clip(monkeypatch):
+    sizes, sampler = [], gradients.SAMPLERS[nn.Linear]
+    monkeypatch.setitem(gradients.SAMPLERS, nn.Linear, lambda *given: sizes.append(len(given[2])) or sampler(*given))
+    rows = torch.randn(100, 4, generator=torch.Generator().manual_seed(0))
+    rows[70] *= 1000
+    whole, without = (counting(data, 100, 4).fit()["weight"] for data in (rows, torch.cat([rows[:70], rows[71:]])))
+    assert np.linalg.norm(whole - without) == pytest.approx(1, abs=1e-4)
+    assert max(sizes) == gradients.ROWS_AT_ONCE
 
 
 def test_each_example_is_in_each_batch_by_chance_even_if_that_is_empty():

@@ -2,6 +2,9 @@
 
 Opacus computes them, layer by layer. Its own hooks are not used: they fail on in-place operations, skip layers in
 evaluation mode, and take whatever is in a tensor's first dimension for the examples.
+
+They are built for a few rows at a time, because all of them would take the model's memory once for each row. Until
+then, a layer's inputs and the gradient at its output are kept, unless its gradients are smaller than those.
 """
 
 from __future__ import annotations
@@ -27,24 +30,52 @@ from umbel.sdk.api import Unsupported
 
 SAMPLERS = GradSampleModule.GRAD_SAMPLERS
 EXACT, ROUGH = 1e-4, 5e-2  # relative errors of a sum: in float32, and in half precision or a GPU's TF32
+ROWS_AT_ONCE = 32  # about as many gradients as the `Probe` holds anyway
+
+
+@dataclass
+class RowGradients:
+    """The gradients of some rows of a batch. ``by_example``: those of each parameter, with a row for each of them."""
+
+    rows: range
+    by_example: dict[Tensor, Tensor] = field(default_factory=dict)
+
+    def norms(self) -> Tensor:
+        """Returns the norm of each row's gradient over all parameters."""
+        parts = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
+        return torch.stack(parts).square().sum(0).sqrt() if parts else torch.zeros(len(self.rows)).double()
 
 
 @dataclass
 class BackwardPass:
-    """One call of `backward`. ``by_example``: the gradients of each parameter, with a row for each row of the batch.
-    ``at_outputs``: each row's squared norm of the gradients at the layers' outputs."""
+    """One call of `backward`. ``layers``: for each call of a layer, a function that returns the gradients of some rows.
+    ``at_outputs``: each row's squared norm of the gradients at the layers' outputs. ``summed``: autograd's own."""
 
     batch: DrawnBatch
-    by_example: dict[Tensor, Tensor] = field(default_factory=dict)
+    names: dict[Tensor, str]
+    layers: list[Callable[[slice], dict[Tensor, Tensor]]] = field(default_factory=list)
     at_outputs: list[Tensor] = field(default_factory=list)
     summed: dict[Tensor, Tensor] = field(default_factory=dict)
     accumulates: bool = False
     tolerance: float = EXACT
 
-    def norms(self) -> Tensor:
-        """Returns the norm of each row's gradient over all parameters."""
-        parts = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
-        return torch.stack(parts).square().sum(0).sqrt()
+    def parts(self, size: int | None = None) -> Iterator[RowGradients]:
+        """Yields the gradients of ``size`` rows at a time. After the last, it raises Unsupported unless they add up to
+        autograd's own."""
+        sums: dict[Tensor, Tensor] = {}
+        scale = 0.0
+        for some in _slices(self.batch.rows, size or ROWS_AT_ONCE):
+            part = RowGradients(range(self.batch.rows)[some])
+            for parameter, rows in (found for layer in self.layers for found in layer(some).items()):
+                before = part.by_example.get(parameter)
+                part.by_example[parameter] = rows if before is None else before + rows
+            for parameter, rows in part.by_example.items():
+                sums[parameter] = rows.sum(0, dtype=_wide(rows)) + sums.get(parameter, 0)
+            scale += float(part.norms().sum())
+            yield part
+        for parameter, summed in self.summed.items():
+            if parameter not in sums or float((sums[parameter] - summed).norm()) > self.tolerance * scale + 1e-12:
+                raise refusal(refusals.OUTSIDE_LAYER, self.names[parameter])
 
 
 class ByExample:
@@ -124,12 +155,15 @@ class ByExample:
             raise refusal(refusals.ROWS, name)
         if not self._exact and (gradient.element_size() < 4 or gradient.device.type != "cpu"):
             backward.tolerance = ROUGH
-        with _computing(name):
-            found = _by_example(layer, activations, gradient.detach())
         backward.at_outputs.append(_row_norms(gradient.detach()).square())
-        for parameter, rows in found.items():
-            before = backward.by_example.get(parameter)
-            backward.by_example[parameter] = rows if before is None else before + rows
+        build = partial(_by_example, layer, name, activations, gradient.detach())
+        weights = sum(parameter.numel() for parameter in layer.parameters() if parameter.requires_grad)
+        if batch.rows * weights > sum(part.numel() for part in (*activations, gradient)):
+            backward.layers.append(build)
+            return
+        parts = [build(some) for some in _slices(batch.rows, ROWS_AT_ONCE)]
+        built = {parameter: torch.cat([part[parameter] for part in parts]) for parameter in parts[0]}
+        backward.layers.append(lambda some: {parameter: rows[some] for parameter, rows in built.items()})
 
     def _withhold(self, parameter: Tensor, gradient: Tensor) -> Tensor:
         if len(parameter._backward_hooks or ()) + len(parameter._post_accumulate_grad_hooks or ()) > 2:
@@ -146,7 +180,7 @@ class ByExample:
         if batch is None or batch.used:
             raise refusal(refusals.OTHER_DATA)
         if self._running is None or self._running.batch is not batch:
-            self._running = BackwardPass(batch)
+            self._running = BackwardPass(batch, self._names)
             torch.autograd.Variable._execution_engine.queue_callback(self._end)
         return self._running
 
@@ -156,11 +190,6 @@ class ByExample:
         backward.batch.used = True
         if not backward.accumulates:
             raise refusal(refusals.NOT_BACKWARD)
-        scale = float(backward.norms().sum()) if backward.by_example else 0.0
-        for parameter, summed in backward.summed.items():
-            rows = backward.by_example.get(parameter)
-            if rows is None or float((rows.sum(0) - summed).norm()) > backward.tolerance * scale + 1e-12:
-                raise refusal(refusals.OUTSIDE_LAYER, self._names[parameter])
         self._then(backward)
 
 
@@ -176,11 +205,23 @@ def _spread(rows: Tensor, order: Tensor) -> Tensor:
     return rows.new_zeros(len(order), *rows.shape[1:]).index_copy_(0, order[: len(rows)].to(rows.device), rows)
 
 
-def _by_example(layer: nn.Module, activations: list[Tensor], gradient: Tensor) -> dict[Tensor, Tensor]:
+def _slices(rows: int, size: int) -> list[slice]:
+    return [slice(start, start + size) for start in range(0, rows, size)]
+
+
+def _by_example(
+    layer: nn.Module, name: str, activations: list[Tensor], gradient: Tensor, some: slice
+) -> dict[Tensor, Tensor]:
+    """Returns the gradients of ``some`` rows for one call of a layer. Raises Unsupported."""
     kind = next(p.dtype for p in layer.parameters() if p.requires_grad)
-    inputs = [part.to(kind) if part.is_floating_point() else part for part in activations]
-    with torch.autocast(gradient.device.type, enabled=False):
-        found = _sampler(layer)(layer, inputs, gradient.to(kind))
+    with _computing(name), torch.autocast(gradient.device.type, enabled=False):
+        if isinstance(layer, nn.EmbeddingBag):
+            indices, offsets = activations
+            inputs = [indices[: offsets[some.stop]] if some.stop < len(offsets) else indices, offsets[some]]
+        else:
+            inputs = [part[some] if part.shape[:1] == gradient.shape[:1] else part for part in activations]
+        inputs = [part.to(kind) if part.is_floating_point() else part for part in inputs]
+        found = _sampler(layer)(layer, inputs, gradient[some].to(kind))
     if isinstance(layer, nn.Embedding) and layer.padding_idx is not None:
         found[layer.weight][:, layer.padding_idx] = 0  # which Opacus would train
     return {parameter: rows.detach() for parameter, rows in found.items() if parameter.requires_grad}
@@ -188,8 +229,12 @@ def _by_example(layer: nn.Module, activations: list[Tensor], gradient: Tensor) -
 
 def _row_norms(rows: Tensor) -> Tensor:
     flat = rows.reshape(len(rows), -1)
-    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=torch.promote_types(flat.dtype, torch.float32))
+    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=_wide(flat))
     return norms
+
+
+def _wide(tensor: Tensor) -> torch.dtype:
+    return torch.promote_types(tensor.dtype, torch.float32)
 
 
 @contextlib.contextmanager

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 import torch
@@ -16,7 +17,7 @@ from torch import Tensor, nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import FixedBatches, StandIn
-from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, ByExample
+from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, ByExample, RowGradients
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
@@ -27,10 +28,17 @@ TOLERANCE = 3e-4  # relative to a gradient's norm, on every device
 COLUMNS = 1 << 16  # of the gradients that are compared at a time
 
 
+@dataclass
+class _Trial(RowGradients):
+    """The gradients of a whole batch. ``at_outputs``: as in `BackwardPass`."""
+
+    at_outputs: list[Tensor] = field(default_factory=list)
+
+
 class _Reached(BaseException):
     """The signal that ends the script after its first `backward`, even if the script catches every Exception."""
 
-    def __init__(self, backward: BackwardPass) -> None:
+    def __init__(self, backward: _Trial) -> None:
         super().__init__()  # autograd turns the arguments into text, which would print every gradient
         self.backward = backward
 
@@ -61,7 +69,7 @@ class Probe:
             raise refusal(refusals.ACROSS)
         return is_mean
 
-    def _is_mean(self, items: list[Any], whole: BackwardPass) -> bool:
+    def _is_mean(self, items: list[Any], whole: _Trial) -> bool:
         """Compares the gradients' norms in a batch with those in two parts of it."""
         parts = [self._first_backward(part) for part in (items[:FIRST_PART], items[FIRST_PART:])]
         if not _sizes(whole).any():
@@ -73,7 +81,7 @@ class Probe:
                 return is_mean
         raise refusal(refusals.ACROSS)
 
-    def _first_backward(self, items: list[Any]) -> BackwardPass:
+    def _first_backward(self, items: list[Any]) -> _Trial:
         module, batches = self._module(), self._batches
         batches.items, batches.current = items, None
         for parameter in module.parameters():
@@ -94,16 +102,17 @@ class Probe:
 
 
 def _stop(backward: BackwardPass) -> None:
-    raise _Reached(backward)
+    (whole,) = backward.parts(backward.batch.rows)
+    raise _Reached(_Trial(whole.rows, whole.by_example, backward.at_outputs))
 
 
-def _sizes(backward: BackwardPass, is_mean: bool = False) -> Tensor:
+def _sizes(backward: _Trial, is_mean: bool = False) -> Tensor:
     """Returns a measure of each example's gradient, which is 0 for one that is not finite."""
     at_outputs = torch.stack([part.cpu().double() for part in backward.at_outputs]).sum(0).sqrt()
-    return (backward.norms() + at_outputs).nan_to_num(0, 0, 0) * (backward.batch.rows if is_mean else 1)
+    return (backward.norms() + at_outputs).nan_to_num(0, 0, 0) * (len(backward.rows) if is_mean else 1)
 
 
-def _same_gradients(before: Sequence[BackwardPass], after: Sequence[BackwardPass]) -> bool:
+def _same_gradients(before: Sequence[_Trial], after: Sequence[_Trial]) -> bool:
     """Whether both sides have the same gradient vectors, in any order. One that is not finite counts as zero."""
     both = (*before, *after)
     finite = torch.cat([backward.norms() for backward in both]).isfinite()
@@ -124,7 +133,7 @@ def _same_gradients(before: Sequence[BackwardPass], after: Sequence[BackwardPass
     return True
 
 
-def _rows(backward: BackwardPass, parameter: Tensor) -> Tensor:
+def _rows(backward: _Trial, parameter: Tensor) -> Tensor:
     found = backward.by_example.get(parameter)
-    rows = backward.batch.rows
+    rows = len(backward.rows)
     return parameter.new_zeros(rows, parameter.numel()) if found is None else found.reshape(rows, -1)

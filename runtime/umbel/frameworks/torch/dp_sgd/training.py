@@ -104,14 +104,16 @@ class PrivateTraining:
         trained = [parameter for parameter in self._parameters if parameter.requires_grad]
         totals, rows = self._noise.for_step(trained), backward.batch.rows
         undo_mean = rows if self._is_mean else 1
-        norms = backward.norms() * undo_mean
-        self._counts.count(norms[: backward.batch.examples])
-        counted = torch.isfinite(norms) & (torch.arange(rows) < backward.batch.examples)
-        factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
+        for part in backward.parts():
+            norms, drawn = part.norms() * undo_mean, torch.tensor(part.rows) < backward.batch.examples
+            self._counts.count(norms[drawn])
+            counted = torch.isfinite(norms) & drawn
+            factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
+            for parameter, total in zip(trained, totals, strict=True):
+                if (gradients := part.by_example.get(parameter)) is not None:
+                    gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
+                    total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
         for parameter, total in zip(trained, totals, strict=True):
-            if (gradients := backward.by_example.get(parameter)) is not None:
-                gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
-                total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
             parameter.grad += total / self.batches.expected_size if self._is_mean else total
