@@ -3,6 +3,7 @@
     python benchmarks/large_models.py compare [--release COMMIT]   # 400 MB with and without the spool
     python benchmarks/large_models.py limited                      # 220 MB and 2.2 GB, the server within 1 GiB
     python benchmarks/large_models.py pretrained                   # google/flan-t5-base, the server within 1 GiB
+    python benchmarks/large_models.py int4                         # 100 MB: a silo's memory for the codec
 
 It needs Linux, 16 GB of memory and 40 GB of disk. `limited` also kills and restarts the server before the last
 round. The limit is a cgroup, which the benchmark makes below its own and removes; that needs root. With cgroup v2, name
@@ -203,8 +204,21 @@ def pretrained(options: argparse.Namespace) -> None:
             print(f"{name}: a loss of {loss:.3f} on other sums; {len(loading['missing_keys'])} tensors are missing")
 
 
+def int4(_: argparse.Namespace) -> None:
+    def silo_bytes(codec: str) -> int:
+        with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
+            home, compression = Path(folder), {"updates": codec, "model": codec}
+            samples = run(home, work_from(write_zeros(home, 100), 4, False, compression=compression))
+        print(samples.row(f"100 MB, {codec}", 100 * 10**6), flush=True)
+        return samples.silo
+
+    with ThreadPoolExecutor() as pool:
+        plain, encoded = pool.map(silo_bytes, ("None", "Int4"))
+    print(f"\nWith Int4, a silo needs {(encoded - plain) / (200 * 10**6):.2f} float32 copies of the model more.")
+
+
 def main() -> None:
-    cases = {case.__name__: case for case in (compare, limited, pretrained)}
+    cases = {case.__name__: case for case in (compare, limited, pretrained, int4)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("case", choices=cases)
     parser.add_argument("--release", help="a commit to compare with")

@@ -29,6 +29,7 @@ CASES: dict[str, dict[str, Any]] = {
     "SCAFFOLD": {"strategy": "{name: SCAFFOLD, parameters: {clientLearningRate: 1}}", "gradients": True},
     "Ditto": {"strategy": "{name: Ditto}", "gradients": True},
     "Int8": {"compression": "Int8"},
+    "Int4": {"spec": {"compression": {"updates": "Int4", "model": "Int4"}}},
     "TopK": {"spec": {"compression": {"updates": "TopK"}}},
     "masks": {"masks": "Quorum"},
 }
