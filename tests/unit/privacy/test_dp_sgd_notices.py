@@ -18,7 +18,8 @@ from umbel.frameworks.torch.dp_sgd import comparison, gradient_counts
 from umbel.sdk.reported_metrics import valid_metrics
 
 from .scripts import DATA, Silo, network, sgd
-from .test_declared import ROWS, accuracy, attention, classifying, counting, declared, root_in_bfloat16, summed
+from .test_declared import accuracy, classifying, counting, declared
+from .test_declared_bound import ROWS, attention, root_in_bfloat16, summed
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

@@ -29,7 +29,7 @@ COLUMNS = 1 << 16  # of the gradients that are compared at a time
 
 
 @dataclass
-class _Trial(RowGradients):
+class _WholeBatch(RowGradients):
     """The gradients of a whole batch. ``at_outputs``: as in `BackwardPass`."""
 
     at_outputs: list[Tensor] = field(default_factory=list)
@@ -38,7 +38,7 @@ class _Trial(RowGradients):
 class _Reached(BaseException):
     """The signal that ends the script after its first `backward`, even if the script catches every Exception."""
 
-    def __init__(self, backward: _Trial) -> None:
+    def __init__(self, backward: _WholeBatch) -> None:
         super().__init__()  # autograd turns the arguments into text, which would print every gradient
         self.backward = backward
 
@@ -69,7 +69,7 @@ class Probe:
             raise refusal(refusals.ACROSS)
         return is_mean
 
-    def _is_mean(self, items: list[Any], whole: _Trial) -> bool:
+    def _is_mean(self, items: list[Any], whole: _WholeBatch) -> bool:
         """Compares the gradients' norms in a batch with those in two parts of it."""
         parts = [self._first_backward(part) for part in (items[:FIRST_PART], items[FIRST_PART:])]
         if not _sizes(whole).any():
@@ -81,7 +81,7 @@ class Probe:
                 return is_mean
         raise refusal(refusals.ACROSS)
 
-    def _first_backward(self, items: list[Any]) -> _Trial:
+    def _first_backward(self, items: list[Any]) -> _WholeBatch:
         module, batches = self._module(), self._batches
         batches.items, batches.current = items, None
         for parameter in module.parameters():
@@ -103,16 +103,16 @@ class Probe:
 
 def _stop(backward: BackwardPass) -> None:
     (whole,) = backward.parts(backward.batch.rows)
-    raise _Reached(_Trial(whole.rows, whole.by_example, backward.at_outputs))
+    raise _Reached(_WholeBatch(whole.rows, whole.by_example, backward.at_outputs))
 
 
-def _sizes(backward: _Trial, is_mean: bool = False) -> Tensor:
+def _sizes(backward: _WholeBatch, is_mean: bool = False) -> Tensor:
     """Returns a measure of each example's gradient, which is 0 for one that is not finite."""
     at_outputs = torch.stack([part.cpu().double() for part in backward.at_outputs]).sum(0).sqrt()
     return (backward.norms() + at_outputs).nan_to_num(0, 0, 0) * (len(backward.rows) if is_mean else 1)
 
 
-def _same_gradients(before: Sequence[_Trial], after: Sequence[_Trial]) -> bool:
+def _same_gradients(before: Sequence[_WholeBatch], after: Sequence[_WholeBatch]) -> bool:
     """Whether both sides have the same gradient vectors, in any order. One that is not finite counts as zero."""
     both = (*before, *after)
     finite = torch.cat([backward.norms() for backward in both]).isfinite()
@@ -133,7 +133,7 @@ def _same_gradients(before: Sequence[_Trial], after: Sequence[_Trial]) -> bool:
     return True
 
 
-def _rows(backward: _Trial, parameter: Tensor) -> Tensor:
+def _rows(backward: _WholeBatch, parameter: Tensor) -> Tensor:
     found = backward.by_example.get(parameter)
     rows = len(backward.rows)
     return parameter.new_zeros(rows, parameter.numel()) if found is None else found.reshape(rows, -1)

@@ -1,0 +1,240 @@
+"""With the loss of one example declared, no model and no loss lets an example move a step by more than the clip."""
+
+from __future__ import annotations
+
+import logging
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn.functional import binary_cross_entropy_with_logits, cross_entropy, mse_loss
+from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
+from torch.utils.data import DataLoader
+
+from umbel.frameworks.torch.dp_sgd import clipping, factors
+from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
+
+from .scripts import DATA, network
+from .test_declared import CLIP, classifying, declared
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
+
+ROWS = [DATA[index] for index in range(8)]
+OUTLIER = (torch.tensor([300.0, -200, 100, 50, -80, 400]), torch.tensor(2))
+
+
+class Sequences(nn.Module):
+    """Reads six values as three steps of two."""
+
+    def __init__(self, layer, read):
+        super().__init__()
+        self.layer, self.head, self.read = layer, nn.Linear(2, 3), read
+
+    def forward(self, x):
+        return self.head(self.read(self.layer, x.view(len(x), -1, 2)))
+
+
+def packed(layer, x):
+    return layer(pack_padded_sequence(x, 1 + (x[:, 0] > 0).sum(1), batch_first=True, enforce_sorted=False))[1][0]
+
+
+def attention():
+    layer = nn.TransformerEncoderLayer(2, 1, 4, dropout=0, batch_first=True)
+    return Sequences(layer, lambda layer, x: layer(x).mean(1))
+
+
+def backbone():
+    """Has statistics that are not the initial ones, and a constant buffer."""
+    pretrained = nn.Sequential(nn.Linear(6, 4), nn.BatchNorm1d(4), nn.Tanh())
+    pretrained(DATA.tensors[0])
+    return nn.Sequential(pretrained.requires_grad_(False).eval(), nn.Linear(4, 3))
+
+
+def holding():
+    """Uses a parameter through a reference of its own, which `functional_call` cannot replace."""
+    layer = nn.Linear(2, 2, bias=False)
+    return Sequences(layer, lambda _, x, weight=layer.weight: x.mean(1) @ weight)
+
+
+def root_in_bfloat16(model, batch):
+    with torch.autocast("cpu", torch.bfloat16):
+        predicted = model(batch[0])
+    return mse_loss(predicted.float()[:, 0], batch[0][:, 0]).sqrt()
+
+
+def weight_from_the_batch(model, batch):
+    positive = (batch[1] == 2).float()
+    return binary_cross_entropy_with_logits(model(batch[0])[:, 0], positive, pos_weight=1 / (positive.mean() + 0.1))
+
+
+def padded(rows):
+    """Cuts the rows to lengths that depend on their labels, and pads them to the longest."""
+    return pad_sequence([x[: 2 + 2 * y] for x, y in rows], True, 1.0), torch.stack([y for _, y in rows])
+
+
+class Words(nn.Module):
+    """Is wide enough for its gradients to be held as factors. It repeats words, pads, and uses a layer twice."""
+
+    def __init__(self, tied=False):
+        super().__init__()
+        self.words, self.mix, self.head = nn.Embedding(20, 20, padding_idx=0), nn.Linear(20, 20), nn.Linear(20, 20)
+        if tied:
+            self.head.weight = self.words.weight
+
+    def forward(self, x):
+        embedded = self.words((2 * x).abs().clamp(max=19).long())
+        hidden = self.mix(self.mix(embedded).tanh() + x[..., None])
+        return self.head(hidden.mean(1))
+
+
+class Transposed(nn.Module):
+    """Has layers that call `torch.addmm`, as GPT-2's Conv1D does. One weight also serves a linear layer."""
+
+    def __init__(self):
+        super().__init__()
+        self.up, self.down = nn.Parameter(torch.randn(3, 40) / 2), nn.Parameter(torch.randn(40, 5) / 6)
+        self.bias = nn.Parameter(torch.randn(40))
+
+    def forward(self, x):
+        hidden = torch.addmm(self.bias, x.view(-1, 3), self.up).tanh()
+        scores = torch.addmm(self.bias[:5], hidden, self.down)[:, :3] + nn.functional.linear(hidden, self.up)
+        return scores.view(len(x), 2, 3).mean(1)
+
+
+def mixing(model, batch):
+    """Would let each example change all others, if it ever saw them."""
+    scores = model(batch[0] - batch[0].mean(0).flip(0))
+    return cross_entropy(scores + 100 * scores.sum(0).tanh(), batch[1])
+
+
+CASES = {
+    "factors": {"model": Words},
+    "factors of tied weights": {"model": lambda: Words(tied=True)},
+    "factors and a penalty": {"model": Words, "loss": lambda m, it: classifying(m, it) + m.mix.weight.square().sum()},
+    "factors and a loss that mixes": {"model": Words, "loss": mixing},
+    "transposed factors": {"model": Transposed},
+    "transposed factors and a loss that mixes": {"model": Transposed, "loss": mixing},
+    "plain": {},
+    "LSTM": {"model": lambda: Sequences(nn.LSTM(2, 2, batch_first=True), lambda layer, x: layer(x)[0][:, -1])},
+    "packed": {"model": lambda: Sequences(nn.GRU(2, 2, batch_first=True), packed)},
+    "attention": {"model": attention},
+    "padding to the longest": {"model": attention, "collate_fn": padded},
+    "reflected padding": {
+        "model": lambda: Sequences(nn.Conv1d(3, 1, 3, padding=1, padding_mode="reflect"), lambda it, x: it(x)[:, 0])
+    },
+    "frozen backbone": {"model": backbone},
+    "held parameter": {"model": holding},
+    "root in bfloat16": {"loss": root_in_bfloat16},
+    "weight from the batch": {"loss": weight_from_the_batch},
+    "ignored targets": {"loss": lambda model, it: cross_entropy(model(it[0]), it[1], ignore_index=1)},
+    "batch maximum": {"loss": lambda model, it: cross_entropy(model(it[0] / it[0].abs().max()), it[1])},
+    "penalty": {"loss": lambda model, it: classifying(model, it) + model[0].weight.abs().sum()},
+    "skips": {"loss": lambda model, it: classifying(model, it) if it[1].item() else torch.zeros(())},
+}
+
+
+def summed(rows, model=network, loss=classifying, collate_fn=None, persons=None):
+    """Returns the sum of one step on all rows, without noise, and the module as it was before."""
+    loader = DataLoader(rows, 100, collate_fn=collate_fn)
+    silo = declared(model, loss, loader, lambda it: torch.optim.SGD(it.parameters(), 1.0), persons)
+    after, module = silo.fit(clip=CLIP), silo.app._made[0]._module
+    module.load_state_dict({name: torch.tensor(array) for name, array in silo.model.items()}, strict=False)
+    trained = [name for name, parameter in module.named_parameters() if parameter.requires_grad]
+    assert all(np.array_equal(after[name], silo.model[name]) for name in silo.model.keys() - trained)
+    change = np.concatenate([(silo.model[name] - after[name]).ravel() for name in trained])
+    return change * silo.app.num_examples(silo.context()), module
+
+
+def clipped(module, loss, batches):
+    """The clipped gradient of the mean loss, by plain autograd."""
+    module.zero_grad()
+    mean = sum(loss(module, batch) for batch in batches) / len(batches)
+    if not mean.requires_grad:
+        return 0
+    mean.backward()
+    nn.utils.clip_grad_norm_(module.parameters(), CLIP)
+    return torch.cat([it.grad.ravel() for it in module.parameters() if it.requires_grad]).nan_to_num().numpy()
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_step_is_the_sum_of_clipped_gradients_and_neighbors_differ_by_the_bound(case):
+    given = CASES[case]
+    whole, module = summed(ROWS, **given)
+    alone = DataLoader(ROWS, 1, collate_fn=given.get("collate_fn"))
+    expected = sum(clipped(module, given.get("loss", classifying), [batch]) for batch in alone)
+    assert np.linalg.norm(expected) > CLIP / 10
+    np.testing.assert_allclose(whole, expected, atol=0.02 if "bfloat16" in case else 2e-5)
+    added, removed, changed = [*ROWS, OUTLIER], ROWS[1:], [OUTLIER, *ROWS[1:]]
+    for neighbor, bound in ((added, CLIP), (removed, CLIP), (changed, 2 * CLIP)):
+        assert np.linalg.norm(summed(neighbor, **given)[0] - whole) <= bound * 1.001
+
+
+@pytest.mark.parametrize(
+    ("case", "vectorized"),
+    [
+        ("factors", True),
+        ("transposed factors", True),
+        ("factors of tied weights", True),
+        ("factors and a penalty", True),
+        ("attention", True),
+        ("root in bfloat16", True),
+        ("packed", False),
+    ],
+)
+def test_the_log_says_when_vmap_cannot_be_used(case, vectorized, caplog):
+    with caplog.at_level(logging.INFO, "umbel.client"):
+        summed(ROWS, **CASES[case])
+    assert ("one example after the other" not in caplog.text) == vectorized
+
+
+def test_no_gradient_of_a_wide_layer_is_built_for_an_example():
+    module, batch = Words(), [part[:1] for part in DATA.tensors]
+    plan = factors.plan_of(lambda: classifying(module, batch), list(module.parameters()), [])
+    assert plan.weights == {module.words.weight, module.mix.weight, module.head.weight}
+    other = Transposed()
+    plan = factors.plan_of(lambda: classifying(other, batch), list(other.parameters()), [])
+    assert plan.weights == {other.up, other.down}
+
+
+def test_terms_that_cancel_cannot_hide_a_norm():
+    inputs, at_outputs = 1e8 * torch.ones(1, 2, 50), torch.randn(1, 1, 50) * torch.tensor([1, -1 + 1e-7])[:, None]
+    found, total = factors.Factors(inputs, at_outputs), torch.zeros(50, 50)
+    found.add_to(total, torch.tensor([True]), 1 / found.norms())
+    assert total.norm() <= 1
+
+
+@pytest.mark.parametrize(("value", "norm"), [(1e9, 1), (3.7e22, 0)])
+def test_a_huge_gradient_keeps_the_bound(value, norm):
+    """The second needs a scale of 7e-46, which float32 would round to twice that."""
+    rows = torch.zeros(2, 1, 8)
+    rows[0, 0, 0] = value
+    gradients = clipping.ClippedGradients(torch.nn.Linear(8, 8, False), lambda model, x: model(x)[0, 0] * x[0, 0], 1.0)
+    gradients.add(UnitGroup([1, 1], [ExampleStack([0, 1], rows)]), totals := gradients.zeros())
+    assert totals[0].norm() == pytest.approx(norm, abs=1e-5)
+
+
+def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
+    sizes, add = [], clipping.ClippedGradients._add_clipped
+
+    def noting(self, gradients, totals):
+        sizes.append(len(gradients[-1]))  # of the last bias
+        add(self, gradients, totals)
+
+    monkeypatch.setattr(clipping.ClippedGradients, "_add_clipped", noting)
+    whole, _ = summed(ROWS, Words)
+    monkeypatch.setattr(clipping, "MOST_SAVED", 4000)
+    np.testing.assert_allclose(summed(ROWS, Words)[0], whole, atol=2e-5)
+    assert sizes[0] == sum(sizes[1:]) == len(ROWS) > 2 * max(sizes[1:]) - 1 > 2
+
+
+@pytest.mark.parametrize("at_once", [2, 256])
+def test_a_person_is_clipped_as_a_whole(at_once, monkeypatch):
+    monkeypatch.setattr(clipping, "MOST_UNITS", at_once)
+    rows = [(*row, name) for row, name in zip(ROWS, "abacbaad", strict=True)]
+    whole, module = summed(rows, persons=lambda dataset: [row[2] for row in dataset])
+    by_person = [list(DataLoader([row for row in rows if row[2] == name])) for name in "abcd"]
+    np.testing.assert_allclose(whole, sum(clipped(module, classifying, it) for it in by_person), atol=2e-5)
+    numbered = [(x, y, ord(name)) for x, y, name in rows] + [(*OUTLIER, 0)] * 30
+    with_more, _ = summed(numbered, persons=lambda dataset: torch.tensor([row[2] for row in dataset]))
+    assert np.linalg.norm(with_more - whole) == pytest.approx(CLIP, rel=1e-3)
