@@ -13,7 +13,8 @@ from umbel_operator.agent.settings.site import Pods
 from umbel_operator.quantity import parse
 
 GPU, NODES, TASKS = "nvidia.com/gpu", "umbel.dev/nodes", "umbel.dev/tasks"
-ANY_GPU = re.compile(r"[^/]+/gpu(\.shared)?|nvidia\.com/mig-.+|gpu\.intel\.com/(i915|xe)")
+WHOLE_GPU = re.compile(r"[^/]+/gpu|gpu\.intel\.com/(i915|xe)")  # what Slurm can give
+ANY_GPU = re.compile(rf"{WHOLE_GPU.pattern}|[^/]+/gpu\.shared|nvidia\.com/mig-.+")
 MAX_POD_TASKS = 64  # as for `umbel client --ranks`
 
 
@@ -50,7 +51,7 @@ def allocation(client: FederatedClient, pods: Pods) -> Allocation:
         tasks=max(1, _whole(limits.get(TASKS)), nodes),
         nodes=nodes or None,
         cpus_per_task=whole_cpus(limits),
-        gpus_per_task=sum(_whole(amount) for name, amount in limits.items() if name.endswith("/gpu")),
+        gpus_per_task=sum(_whole(amount) for name, amount in limits.items() if WHOLE_GPU.fullmatch(name)),
         memory=parse(memory) if memory is not None else None,
     )
 
@@ -85,7 +86,7 @@ def over_in_all(client: FederatedClient, pods: Pods) -> str | None:
     Slurm gives its GPUs whatever vendor a job names. So a vendor without a ceiling is held to those of the others.
     """
     totals, limits = allocation(client, pods).in_all(), effective(client, pods)["limits"]
-    gpus, limited = totals.pop(GPU), [name for name in pods.ceilings if name.endswith("/gpu")]
+    gpus, limited = totals.pop(GPU), [name for name in pods.ceilings if WHOLE_GPU.fullmatch(name)]
     named = [name for name in limited if _whole(limits.get(name))]
     found = sorted((totals | dict.fromkeys(named or limited, gpus)).items())
     return next((name for name, amount in found if name in pods.ceilings and amount > parse(pods.ceilings[name])), None)

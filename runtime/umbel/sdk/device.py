@@ -20,7 +20,13 @@ def device(local_rank: int, surroundings: Mapping[str, str] = os.environ, device
     takes the one with the number of its rank. The workers of a simulation take the GPUs in turn.
     """
     count = visible_gpus(surroundings, devices)
-    return f"cuda:{(local_rank + int(surroundings.get(WORKER, 0))) % count}" if count else "cpu"
+    return f"{gpu_type()}:{(local_rank + int(surroundings.get(WORKER, 0))) % count}" if count else "cpu"
+
+
+def gpu_type() -> str:
+    """Returns torch's name for this process's GPUs: ``xpu`` for Intel's, and ``cuda`` for NVIDIA's and AMD's."""
+    torch = sys.modules.get("torch")
+    return "xpu" if torch is not None and not torch.cuda.is_available() and torch.xpu.is_available() else "cuda"
 
 
 def visible_gpus(surroundings: Mapping[str, str] = os.environ, devices: Path = DEVICES) -> int:
@@ -29,7 +35,8 @@ def visible_gpus(surroundings: Mapping[str, str] = os.environ, devices: Path = D
     torch = sys.modules.get("torch")
     if torch is not None:
         # torch also counts the GPUs of a driver that is too old for its CUDA, although it cannot use them.
-        return int(torch.cuda.device_count()) if torch.cuda.is_available() else 0
+        gpus = getattr(torch, gpu_type())
+        return int(gpus.device_count()) if gpus.is_available() else 0
     present = sum(re.fullmatch(r"nvidia\d+", path.name) is not None for path in devices.iterdir())
     if (named := surroundings.get(VISIBLE)) is None:
         return present

@@ -53,5 +53,5 @@ def test_if_torch_is_imported_it_decides() -> None:
 def test_a_gpu_that_torch_counts_but_cannot_use_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
     """torch is mocked, with its answers for a driver that is too old: the tests' machines have no GPU."""
     cuda = SimpleNamespace(device_count=lambda: 1, is_available=lambda: False)
-    monkeypatch.setitem(sys.modules, "torch", SimpleNamespace(cuda=cuda))
+    monkeypatch.setitem(sys.modules, "torch", SimpleNamespace(cuda=cuda, xpu=cuda))
     assert device(0) == "cpu"

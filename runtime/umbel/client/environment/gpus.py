@@ -6,7 +6,7 @@ import logging
 import os
 from pathlib import Path
 
-from umbel.sdk.device import device, visible_gpus
+from umbel.sdk.device import device, gpu_type, visible_gpus
 
 log = logging.getLogger("umbel.client")
 
@@ -36,7 +36,8 @@ def too_few(ranks: int) -> str:
     """Returns the fault if so many ranks, which all see the same GPUs, would share one; NCCL refuses that."""
     if not 0 < (count := visible_gpus()) < ranks:
         return ""
+    cpu = "with a CPU build of torch" if gpu_type() == "xpu" else "by setting CUDA_VISIBLE_DEVICES to nothing"
     return (
         f"{ranks} ranks need one GPU each, but this machine shows {count}; lower --ranks (UMBEL_RANKS, "
-        "umbel.dev/tasks), request more GPUs, or train on the CPU by setting CUDA_VISIBLE_DEVICES to nothing"
+        f"umbel.dev/tasks), request more GPUs, or train on the CPU {cpu}"
     )

@@ -48,6 +48,8 @@ def asking(**limits: Any) -> FederatedClient:
         ({"amd.com/gpu": 4}, {TASKS: 4, "amd.com/gpu": 2}, "amd.com/gpu"),
         ({"amd.com/gpu": 4}, {TASKS: 4, GPU: 2}, "amd.com/gpu"),
         ({"amd.com/gpu": 4, GPU: 0}, {TASKS: 4, "amd.com/gpu": 1}, None),
+        ({"gpu.intel.com/xe": 4}, {TASKS: 4, "gpu.intel.com/xe": 1}, None),
+        ({"gpu.intel.com/i915": 4}, {TASKS: 4, "gpu.intel.com/i915": 2}, "gpu.intel.com/i915"),
         ({NODES: 1}, {TASKS: 2}, NODES),
         ({NODES: 1}, {TASKS: 2, NODES: 1}, None),
         ({TASKS: 2}, {NODES: 3}, TASKS),

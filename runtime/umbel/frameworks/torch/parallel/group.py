@@ -17,14 +17,16 @@ from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
 LOOPBACK = "127.0.0.1"
+BACKENDS = {"cpu": "gloo", "cuda": "cpu:gloo,cuda:nccl", "xpu": "cpu:gloo,xpu:xccl"}
 
 
 def check_devices(store: dist.Store, rank: int, size: int, device: torch.device) -> None:
     """Raises Unsupported unless each rank has a GPU of its own, or none has any. Under a scheduler, only its UUID tells
     one rank's ``cuda:0`` from another's."""
-    store.set(
-        f"umbel/gpu/{rank}", "cpu" if device.type == "cpu" else str(torch.cuda.get_device_properties(device).uuid)
-    )
+    own: object = "cpu"
+    if device.type != "cpu":  # older versions of torch know no UUID of Intel's GPUs
+        own = getattr(getattr(torch, device.type).get_device_properties(device), "uuid", rank)
+    store.set(f"umbel/gpu/{rank}", str(own))
     found = [store.get(f"umbel/gpu/{other}") for other in range(size)]
     if 0 < (count := len(set(found) - {b"cpu"})) < size:
         raise Unsupported(
@@ -59,12 +61,11 @@ class RankGroup:
         if self.device.type == "cpu":
             os.environ["ACCELERATE_USE_CPU"] = "true"  # or each rank's Trainer would train alone
         else:
-            torch.cuda.set_device(self.device)
+            getattr(torch, self.device.type).set_device(self.device)
         if not dist.is_initialized():
-            backend = "gloo" if self.device.type == "cpu" else "cpu:gloo,cuda:nccl"
             store = self._store(host, port)
             check_devices(store, self.rank, self.size, self.device)
-            dist.init_process_group(backend, store=store, rank=self.rank, world_size=self.size)
+            dist.init_process_group(BACKENDS[self.device.type], store=store, rank=self.rank, world_size=self.size)
         self._messages = dist.new_group(backend="gloo")
 
     def _store(self, host: str, port: int) -> dist.Store:
