@@ -8,10 +8,8 @@ weights, and the number of bytes that stay in the silos. The process has no acce
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
 import os
-import resource
 import sys
 import threading
 import traceback
@@ -75,16 +73,27 @@ class InitialModel(NamedTuple):
 
 
 def make(
-    app: Client, seed: int, config: Mapping[str, Any], local: Iterable[str] = (), *, views: bool = False
+    app: Client,
+    seed: int,
+    config: Mapping[str, Any],
+    local: Iterable[str] = (),
+    *,
+    views: bool = False,
+    values: bool = True,
 ) -> InitialModel:
     """Calls the client's `initial`. Frozen weights that match ``local`` become private parameters.
 
-    ``views``: the client will not train, so the arrays may be its own memory.
+    ``views``: the client will not train, so the arrays may be its own memory. Without ``values``, they may hold
+    anything.
     Raises InitialError, and whatever `initial` raises.
     """
     seed_globals(seed, 0, "")
     patterns = list(local)
-    returned = app.initial(Context(config=config, seed=seed, _only_initial=views, _local_parameters=tuple(patterns)))
+    returned = app.initial(
+        Context(
+            config=config, seed=seed, _only_initial=views, _without_values=not values, _local_parameters=tuple(patterns)
+        )
+    )
     if not isinstance(returned, Mapping) or not returned:
         raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
     _check_patterns([name for name in returned if isinstance(name, str)], patterns)
@@ -94,7 +103,7 @@ def make(
     tied = [names for names in returned.tied if private.isdisjoint(names)] if isinstance(returned, Tensors) else []
     returned = {name: value for name, value in returned.items() if name not in aliases}
     still = {n: as_array(v.array) for n, v in returned.items() if isinstance(v, Frozen) and not matches(n, patterns)}
-    arrays = {name: _array(name, value) for name, value in returned.items() if name not in still}
+    arrays = {name: _array(name, value, values) for name, value in returned.items() if name not in still}
     if not arrays:
         raise InitialError("every weight of the model is frozen; leave something to train")
     buffers = [name for name, value in returned.items() if isinstance(value, Buffer)]
@@ -104,11 +113,11 @@ def make(
     return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs, tied)
 
 
-def converted(app: Client, files: Sequence[Path]) -> dict[str, Array] | None:
+def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | None, bool]:
     """Returns the tensors that the app's library finds in a checkpoint under other names, or None if no library reads
-    it. Call it after `make`. Raises JobRefused."""
+    it, and whether the library expects all tensors that are there. Call it after `make`. Raises JobRefused."""
     try:
-        return app.converted(files) if files and isinstance(app, Adapter) else None
+        return (app.converted(files) if files and isinstance(app, Adapter) else None) or (None, False)
     except Unsupported as error:
         raise JobRefused(f"spec.model.initial.uri: {error}") from None
     except Exception as error:  # each library has its own exceptions
@@ -182,7 +191,7 @@ def check_private(made: InitialModel, shared: Iterable[str]) -> None:
             raise InitialError(f"spec.model.localParameters: {name!r} is tied to a private tensor; add it")
 
 
-def _array(name: Any, value: Any) -> Array:
+def _array(name: Any, value: Any, finite: bool) -> Array:
     if not isinstance(name, str):
         raise InitialError(f"`initial` returned the name {name!r}; names are strings")
     if isinstance(value, Mapping):
@@ -194,7 +203,7 @@ def _array(name: Any, value: Any) -> Array:
         raise InitialError(f"`initial` returned {name!r}, which is no array: {error}") from error
     if array.dtype.name not in DTYPES:
         raise InitialError(f"`initial` returned {name!r} as {array.dtype}; use one of {', '.join(DTYPES)}")
-    if is_float(array.dtype) and not np.isfinite(array).all():
+    if finite and is_float(array.dtype) and not np.isfinite(array).all():
         raise InitialError(f"`initial` returned {name!r} with a value that is not finite")
     return array
 
@@ -225,7 +234,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--training", type=_config, help="the strategy and the rounds, for `check_job`")
     parser.add_argument("--optional", action="store_true", help="write nothing if the client has no `initial`")
     parser.add_argument("--checkpoint", type=Path, nargs="*", help="write only the values converted from these files")
-    parser.add_argument("--memory", type=int, help="the bytes beyond which allocations fail")
+    parser.add_argument("--without-values", action="store_true", help="let a torch factory skip its weights")
     parser.add_argument("--out", type=Path, required=True)
     return parser.parse_args(arguments)
 
@@ -234,9 +243,6 @@ def main(arguments: list[str] | None = None) -> int:
     """Returns the exit code. A fault is in the last line of stderr, after the traceback if the user's code raised."""
     given = _parse(arguments)
     breakpoints.refuse()
-    if given.memory:
-        with contextlib.suppress(ValueError):  # the limit is lower already
-            resource.setrlimit(resource.RLIMIT_DATA, (given.memory, given.memory))
     if workdir.is_read_only():
         workdir.enter(str(given.out.parent))
     try:
@@ -245,7 +251,8 @@ def main(arguments: list[str] | None = None) -> int:
         check = partial(check_job, app, given.training, given.seed, given.config, given.local_parameters)
         if given.training:
             check(made=False)  # a job that starts from a file goes on if `initial` fails
-        made = make(app, given.seed, given.config, given.local_parameters, views=given.checkpoint is not None)
+        views, values = given.checkpoint is not None, not given.without_values
+        made = make(app, given.seed, given.config, given.local_parameters, views=views, values=values)
         if given.training:
             check(made=True)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
@@ -257,9 +264,10 @@ def main(arguments: list[str] | None = None) -> int:
             "aliases": made.aliases,
         }
         if given.checkpoint is not None:
-            by_library = converted(app, given.checkpoint)
+            by_library, expected = converted(app, given.checkpoint)
             arrays, names = by_library or {}, made.all_names if by_library is None else []
             said |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}
+            said["umbel.expected"] = expected and not made.private
         write_tensors(given.out, arrays, {name: json.dumps(value) for name, value in said.items()})
     except JobRefused as error:
         return _refused(str(error), exit_codes.MISCONFIGURED)

@@ -130,6 +130,7 @@ class Context:
     _weight: int = field(default=0, repr=False)  # the silo's weight in the mean of buffers; 0: its number of examples
     _single_updates: bool = field(default=False, repr=False)  # the strategy picks among updates, and takes no mean
     _only_initial: bool = field(default=False, repr=False)  # nothing follows `initial`, so its arrays may be views
+    _without_values: bool = field(default=False, repr=False)  # those of `initial` are not used
     _job: Any = field(default=None, repr=False)  # the `JoinedJob`, for a script
     _published: Mapping[str, float] = field(default_factory=dict, repr=False)  # each metric's last value, for a script
     data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)
@@ -154,7 +155,7 @@ class Context:
 
     @property
     def device(self) -> str:
-        """The device on which this process trains, by torch's name: ``cuda:0``, or ``cpu`` if it sees no GPU.
+        """The device on which this process trains, by torch's name: ``cuda:0``, ``xpu:0``, or ``cpu`` without a GPU.
 
         Of several ranks on a node each has its own GPU, even if it sees no other.
         """

@@ -5,12 +5,9 @@ The app is user code. It runs in a child process without data, so that it cannot
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import io
 import json
 import math
-import os
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -23,22 +20,22 @@ import numpy as np
 from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
 from umbel.common import exit_codes
-from umbel.common.failure import describe_end
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.data_names import COLUMNS, NO_NAMES, DataNames, listed, names_in, names_of_file
+from umbel.server import initial_process
 from umbel.server.storage import model_files, model_uri, shards
 from umbel.sizing.job import PROCESS_BYTES
 from umbel.sizing.machine import container_limit
+from umbel.sizing.need import MIB
 from umbel.tensors.checkpoint_names import more_layers, untied, without_prefix
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import WRAPPERS, Array, Layout, is_float
-from umbel.wire import forks
-from umbel.wire.spawn import Command, spawn
 
 INITIAL_SECONDS = 600
+SPOOL_CHECK_BYTES = 512 * MIB  # enough for the libraries, such as torch with transformers
 
 
 class InitialModelError(UmbelError):
@@ -61,6 +58,7 @@ class LoadedModel:
     says of its shared and frozen tensors. If the job starts from a file, the app's ``arrays`` are only those that its
     library has converted from that file. ``warning``: says what the app does not use of the file. ``tied``: the app's
     groups of names for one tensor. ``all_names``: the app's, private ones too; empty if its library has compared them.
+    ``expected``: the app's library expects every tensor of the file, even if it does not use it.
     """
 
     arrays: Mapping[str, Array]
@@ -77,6 +75,7 @@ class LoadedModel:
     warning: str = ""
     tied: Sequence[Sequence[str]] = ()
     all_names: Sequence[str] = ()
+    expected: bool = False
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -107,8 +106,6 @@ async def initial_model(
     with opened(str(initial.uri), folders, temporary) as found:
         check_names(found, job)
         memory = math.inf if check or needs_app(found, job) else _spare_memory(job)
-        if memory <= 0:
-            return found
         try:
             app = await from_app(job, paths, temporary, found, memory)
         except UnfitClient:
@@ -142,8 +139,8 @@ def needs_app(found: LoadedModel, job: FederatedJob) -> bool:
 
 def _spare_memory(job: FederatedJob) -> float:
     """Returns the bytes for an `initial` that the job can do without. Beyond its limit, the whole container would be
-    killed. With the spool there are none, because such a server must not hold the model."""
-    return 0 if job.spec.server.spool else container_limit() - PROCESS_BYTES
+    killed. With the spool, they must not grow with the model."""
+    return max(0, min(container_limit() - PROCESS_BYTES, SPOOL_CHECK_BYTES if job.spec.server.spool else math.inf))
 
 
 def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
@@ -213,7 +210,7 @@ def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
     """Says what is left over. It counts values, because a library may have renamed and joined the tensors."""
     names = [name for name in given if name not in app.specs]
     count = sum(given[name].size for name in names) - sum(array.size for array in app.arrays.values())
-    if count <= 0:
+    if count <= 0 or app.expected:
         return ""
     example = "" if app.arrays else f", such as those of {names[0]!r}"
     return f"{model_uri.INITIAL}: {count:,} of its values are not used{example}; check that it is of the same model"
@@ -277,7 +274,7 @@ async def from_app(
     """Run the app's `initial` in a child process. Raises InitialModelError.
 
     ``file``: the model with which the job starts. Then the result is None if the app has no `initial`.
-    ``memory``: the bytes beyond which the child's allocations fail.
+    ``memory``: the bytes beyond which the child is killed.
     """
     with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
@@ -300,12 +297,14 @@ async def from_app(
                 "--checkpoint",
                 *(str(path.absolute()) for path in file.files if not file.marked),
             ]
-        if math.isfinite(memory):
-            arguments += ["--memory", str(int(memory))]
-        code, stderr = await _run_initial(arguments)
+            arguments += ["--without-values"] if job.spec.server.spool and not needs_app(file, job) else []
+        try:
+            code, stderr = await initial_process.run(arguments, INITIAL_SECONDS, memory)
+        except initial_process.OverLimit as error:
+            raise InitialModelError(str(error)) from None
         if code != 0:
             kind = UnfitClient if code == exit_codes.MISCONFIGURED else InitialModelError
-            raise kind(_fault_of_app(stderr.decode(errors="replace"), code))
+            raise kind(initial_process.fault_of_app(stderr.decode(errors="replace"), code))
         return None if file is not None and not out.exists() else read_safetensors(out)
 
 
@@ -315,46 +314,6 @@ def training_of(job: FederatedJob, file: LoadedModel | None = None) -> dict[str,
     parameters = rules.complete(name, job.spec.strategy.parameters) if name in rules.STRATEGIES else {}
     zeros = file and [tensor for tensor, array in file.arrays.items() if not (array.flat[:1].any() or array.any())]
     return {"strategy": name, "strategy_parameters": parameters, "rounds": job.spec.rounds.total, "zeros": zeros}
-
-
-async def _run_initial(arguments: list[str]) -> tuple[int, bytes]:
-    """Returns the exit code and the standard error of the process. Raises InitialModelError if it takes too long."""
-    server, stderr = forks.for_user_code(), asyncio.StreamReader()
-    reading, writing = os.pipe()
-    with io.FileIO(reading) as pipe:
-        try:
-            command = Command("umbel.client.initial", arguments, os.environ, (None, None, writing), fork_server=server)
-            child = await spawn(command, server)
-        finally:
-            os.close(writing)
-        try:
-            loop = asyncio.get_running_loop()
-            transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stderr), pipe)
-            with contextlib.closing(transport):
-                async with asyncio.timeout(INITIAL_SECONDS):
-                    written = await stderr.read()
-                    return await child.wait(), written
-        except TimeoutError:
-            raise InitialModelError(f"the app's `initial` took longer than {INITIAL_SECONDS} s") from None
-        finally:
-            if child.returncode is None:
-                child.kill()
-                await child.wait()
-
-
-def _fault_of_app(stderr: str, status: int | None) -> str:
-    """Returns the child's last message as one line, and prints what it wrote before, such as a traceback.
-
-    This may be printed, since the child has never seen any data.
-    """
-    before, found, fault = f"\n{stderr}".rpartition("\numbel: ")
-    if written := (before if found else fault).strip("\n"):
-        print(written, file=sys.stderr)
-    if not found:
-        how = describe_end(status) if status and status < 0 else f"ended with status {status}"
-        return f"spec.app.client: the process that ran `initial` {how}"
-    line = " ".join(fault.split())
-    return line if line.startswith("spec.") else f"spec.app.client: {line}"
 
 
 def read_safetensors(path: Path) -> LoadedModel:
@@ -374,6 +333,7 @@ def read_safetensors(path: Path) -> LoadedModel:
     marked, names = "buffers" in metadata, names_of_file(metadata)
     found = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
     found = replace(found, **{key: json.loads(metadata.get(f"umbel.{key}", "[]")) for key in ("tied", "all_names")})
+    found = replace(found, expected=metadata.get("umbel.expected") == "true")
     return replace(found, columns=names.features) if COLUMNS in metadata else found
 
 

@@ -160,12 +160,12 @@ def _from_checkpoint(
         if fault := difference(found.frozen, made.frozen):  # a real silo checks this
             raise ClientError(f"spec.model.initial: {fault}")
         try:
-            converted = initial.converted(app, () if found.marked else found.files)
+            converted, expected = initial.converted(app, () if found.marked else found.files)
         except initial.JobRefused as error:
             raise ClientError(str(error)) from None
     of_app = initial_model.LoadedModel(converted or {}, made.buffers, made.frozen, aliases=made.aliases)
     of_app = replace(of_app, specs=made.specs, tied=made.tied, all_names=made.all_names if converted is None else ())
-    if (found := initial_model.fitted(found, of_app)).warning:
+    if (found := initial_model.fitted(found, replace(of_app, expected=expected and not made.private))).warning:
         complain(found.warning)
     return found, made.arrays
 

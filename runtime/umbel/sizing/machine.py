@@ -46,6 +46,14 @@ def _limit_files() -> Iterator[Path]:
                     yield CGROUPS / "memory" / folder / "memory.limit_in_bytes"
 
 
+def own_memory(pid: int) -> int:
+    """Returns the bytes that a process has written to. What is only allocated, or mapped from a file, takes none."""
+    try:
+        return 1024 * sum(map(int, re.findall(r"RssAnon:\s+(\d+) kB", (PROC / str(pid) / "status").read_text())))
+    except OSError:
+        return 0
+
+
 def disk_space(folder: Path) -> float:
     """Returns the free space of a folder's file system, plus what the tensor files in the folder take already."""
     try:

@@ -18,7 +18,8 @@ from transformers import LlamaConfig, LlamaForCausalLM, Trainer, TrainingArgumen
 
 import umbel
 from umbel.client.initial import make
-from umbel.frameworks.torch.parallel.building import distributed, without_weights
+from umbel.frameworks.torch.empty_module import without_weights
+from umbel.frameworks.torch.parallel.building import distributed
 from umbel.frameworks.torch.parallel.group import RankGroup
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import seed_globals

@@ -55,6 +55,12 @@ def network(layers=1, tied=True):
 
 app = umbel.torch.federate(lambda: network(), lambda model, batches: None, None, lambda ctx: (20 * [[0]], None))
 """
+GIBIBYTE = """
+import torch, umbel
+
+app = umbel.torch.federate(lambda: torch.nn.Linear(2**14, 2**14, False), lambda model, batches: None, None, lambda: 0)
+"""
+NEEDS_PROC = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 TIED = """
 import umbel
 from umbel.sdk.api import Frozen, Tensors
@@ -79,6 +85,11 @@ def manifest(folder: Path, module: str, code: str, rounds: int = 1, **more: Any)
     job = umbel.Job(f"{module}:app", rounds=rounds, evaluation={"everyRounds": 0}, model=model)
     (folder / "job.yaml").write_text(job.yaml())
     return folder / "job.yaml"
+
+
+def spooled(job: Any) -> Any:
+    server = job.spec.server.model_copy(update={"spool": "Encrypted"})
+    return job.model_copy(update={"spec": job.spec.model_copy(update={"server": server})})
 
 
 def test_a_wider_file_with_a_surplus_tensor_loses_no_update(tmp_path: Path, capsys) -> None:
@@ -135,27 +146,30 @@ def test_a_server_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_pat
     ("more", "spool", "dtype"),
     [
         ("", False, "bfloat16"),
-        ("", True, "float32"),
-        pytest.param(
-            "np.empty(2**31, 'uint8')",
-            False,
-            "float32",
-            marks=pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_DATA"),
-        ),
+        ("np.empty(2**31, 'uint8')", True, "bfloat16"),  # only allocated
+        pytest.param("held = np.ones(2**28, 'uint8')", False, "float32", marks=NEEDS_PROC),
+        pytest.param("held = np.ones(2**28, 'uint8')", True, "float32", marks=NEEDS_PROC),
     ],
 )
 async def test_a_result_gets_the_types_of_an_app_that_the_server_can_afford(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any, more: str, spool: bool, dtype: str
 ) -> None:
-    monkeypatch.setattr("umbel.server.initial_model.container_limit", lambda: 2**31)
-    monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
+    monkeypatch.setattr("umbel.server.initial_model.container_limit", lambda: 2**40 if spool else 350 * 2**20)
+    if spool:
+        monkeypatch.setattr("umbel.server.initial_model.SPOOL_CHECK_BYTES", 150 * 2**20)
     save_file({"w": np.ones(1, "float32")}, tmp_path / "model.safetensors", {"buffers": "[]"})
     job = resolve(load(manifest(tmp_path, "affords", ONE_SILO_MOVES + more)))
-    server = job.spec.server.model_copy(update={"spool": "Encrypted" if spool else None})
-    job = job.model_copy(update={"spec": job.spec.model_copy(update={"server": server})})
-    found = await initial_model(job, [str(tmp_path)])
+    found = await initial_model(spooled(job) if spool else job, [str(tmp_path)])
     assert [tensor.dtype for tensor in found.layout(found.arrays).tensors] == [dtype]
-    assert ("is not compared with your model" in capsys.readouterr().err) == bool(more)
+    assert ("needs more than the 150 MiB that are spare; the file" in capsys.readouterr().err) == (dtype == "float32")
+
+
+@pytest.mark.frameworks
+async def test_with_the_spool_a_result_is_compared_with_a_module_that_would_not_fit(tmp_path: Path) -> None:
+    save_file({"weight": np.ones((2, 2), "float32")}, tmp_path / "model.safetensors", {"buffers": "[]"})
+    job = spooled(resolve(load(manifest(tmp_path, "gibibyte", GIBIBYTE))))
+    with pytest.raises(InitialModelError, match=r"'weight' has shape \(2, 2\), but \(16384, 16384\) in the model"):
+        await initial_model(job, [str(tmp_path)])
 
 
 @pytest.mark.process
@@ -189,6 +203,17 @@ def test_another_model_of_transformers_is_refused(tmp_path: Path, prefix: str, o
     save_file({name.removeprefix(prefix): t.numpy() for name, t in stored.items()}, tmp_path / "model.safetensors")
     with pytest.raises(umbel.UmbelError, match=rf"spec\.model\.initial\.uri: has {fault}"):
         umbel.simulate(path, out=tmp_path / "run", quiet=True)
+
+
+@pytest.mark.frameworks
+@pytest.mark.parametrize("surplus", ["transformer.h.0.attn.bias", "score.weight"])
+def test_a_tensor_that_transformers_knows_as_obsolete_needs_no_warning(tmp_path: Path, capsys, surplus: str) -> None:
+    path = manifest(tmp_path, "obsolete", LANGUAGE)
+    stored = runpy.run_path(str(tmp_path / "obsolete.py"))["network"]().state_dict()
+    arrays = {name: tensor.numpy() for name, tensor in stored.items()} | {surplus: np.ones(4, "float32")}
+    save_file(arrays, tmp_path / "model.safetensors")
+    umbel.simulate(path, out=tmp_path / "run")
+    assert ("values are not used" in " ".join("".join(capsys.readouterr()).split())) == (surplus == "score.weight")
 
 
 @pytest.mark.frameworks

@@ -139,9 +139,9 @@ class Adapter(Client):
     def check_job(self, job: Context) -> None:
         """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
 
-    def converted(self, files: Sequence[Path]) -> dict[str, Any] | None:
-        """Returns the tensors that the framework finds in a checkpoint under other names, or None if it does not read
-        checkpoints. It follows `initial`. Raises Unsupported."""
+    def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
+        """Returns the tensors that the framework finds in a checkpoint under other names, and whether it expects all
+        that are there; or None if it does not read checkpoints. It follows `initial`. Raises Unsupported."""
         return None
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
-import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy, deepcopy
 from functools import cached_property, partial
@@ -22,7 +21,6 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 import torch
 
-from umbel.common.imports import AfterImport
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.frameworks.common.arguments import takes_context
 from umbel.frameworks.common.by_example.counting import by_example
@@ -31,9 +29,9 @@ from umbel.frameworks.common.returned import split
 from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState, ScriptVariables
-from umbel.frameworks.lightning import hooks as lightning_hooks
-from umbel.frameworks.torch import inner_optimizer, pretrained
+from umbel.frameworks.torch import inner_optimizer, pretrained, trainers
 from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.empty_module import without_weights
 from umbel.frameworks.torch.managed_module import ManagedModule, call_factory, in_training_mode
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.manifest import rules
@@ -50,7 +48,6 @@ if TYPE_CHECKING:
 
 Source: TypeAlias = torch.nn.Module | Callable[..., torch.nn.Module]
 
-TRAINER = "transformers.trainer"
 NO_OPTIMIZER = "could not add its term to the gradients; use an optimizer, such as torch.optim.SGD"
 EACH_ALONE = Remark(
     "each rank alone",
@@ -145,7 +142,7 @@ class TorchClient(Adapter):
     def initial(self, ctx: Context) -> dict[str, Any]:
         return self._module(self._same_context(ctx)).initial(views=ctx._only_initial)
 
-    def converted(self, files: Sequence[Path]) -> dict[str, Any] | None:
+    def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
         return pretrained.converted(self._made[0].module, files)
 
     def check_dp_sgd(self, ctx: Context) -> str:
@@ -293,20 +290,8 @@ class TorchClient(Adapter):
             raise Unsupported(f"`train` trained a module of its own; {ctx.strategy} needs the one that it got")
         return metrics
 
-    @contextlib.contextmanager
-    def _trainers(self, module: torch.nn.Module, ctx: Context) -> Iterator[None]:
-        """Connects the trainers of the frameworks that the script uses to this round."""
-        with contextlib.ExitStack() as stack:
-            if lightning_hooks.package_of(module) is not None:
-                stack.enter_context(lightning_hooks.attached(module, ctx, self._continues, self._state))
-            elif TRAINER in sys.modules:
-                stack.enter_context(_hugging_face(ctx))
-            else:  # `train` itself may import it
-                sys.meta_path.insert(
-                    0, finder := AfterImport([TRAINER], lambda _: stack.enter_context(_hugging_face(ctx)))
-                )
-                stack.callback(sys.meta_path.remove, finder)
-            yield
+    def _trainers(self, module: torch.nn.Module, ctx: Context) -> contextlib.AbstractContextManager[None]:
+        return trainers.attached(module, ctx, self._continues, self._state)
 
     def _remarks(self, made: ManagedModule, seed: int, ctx: Context) -> Iterator[Remark]:
         """Yields the notices about a training that began with torch's ``seed``."""
@@ -372,7 +357,8 @@ class TorchClient(Adapter):
 
     def _module(self, ctx: Context) -> ManagedModule:
         if not self._made:
-            self._made.append(ManagedModule(self._new_module(ctx)))
+            make = partial(self._new_module, ctx)
+            self._made.append(ManagedModule(without_weights(make) if ctx._without_values else make()))
             seed_globals(ctx.seed, ctx.round, ctx.silo)
         return self._made[0]
 
@@ -395,9 +381,3 @@ class TrainerClient(TorchClient):
 
     def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
         return ctx.epochs(self._examples.train(ctx))
-
-
-def _hugging_face(ctx: Context) -> contextlib.AbstractContextManager[None]:
-    from umbel.frameworks.transformers import hooks as transformers_hooks
-
-    return transformers_hooks.attached(ctx)

@@ -15,8 +15,9 @@ from umbel.sdk.api import Unsupported
 from umbel.tensors.checkpoint_names import more_layers
 
 
-def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any] | None:
-    """Returns the values that `from_pretrained` finds in the files for tensors which have another name there.
+def converted(module: torch.nn.Module, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
+    """Returns the values that `from_pretrained` finds in the files for tensors which have another name there,
+    and whether it expects all the others. It knows which are obsolete, such as GPT-2's attention masks.
 
     Values that are only renamed stay mapped from their file, and take no memory. Returns None for a module that is not
     of transformers. Raises Unsupported for layers that neither the module nor the library expects.
@@ -30,16 +31,11 @@ def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any] 
     groups = list(names_by_tensor(own))
     lacking = [names[0] for names in groups if stored.keys().isdisjoint(names)]
     if not (lacking or more_layers(stored, own)):
-        return {}
-    types = {tensor.dtype for tensor in stored.values() if tensor.is_floating_point()}
-    loaded, found = type(model).from_pretrained(
-        None,
-        config=model.config,
-        state_dict=stored,
-        dtype=types.pop() if len(types) == 1 else model.dtype,
-        ignore_mismatched_sizes=True,
-        output_loading_info=True,
-    )
+        try:
+            return {}, stored.keys() <= own.keys() or not _from_pretrained(model, stored)[1]["unexpected_keys"]
+        except Exception:  # a subclass may take other arguments; its tensors are all there
+            return {}, False
+    loaded, found = _from_pretrained(model, stored)
     prefix, unexpected = f"{model.base_model_prefix}.", found["unexpected_keys"]  # which may lack it, or have it
     if fault := more_layers({n.removeprefix(prefix) for n in unexpected}, {n.removeprefix(prefix) for n in own}):
         raise Unsupported(fault)
@@ -48,4 +44,17 @@ def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any] 
     for names in groups:  # if the library has untied them, the caller has to see all values
         if len({values[name].data_ptr() for name in names if name in values}) > 1:
             lacking += [name for name in names if name not in stored]
-    return {name: as_sent(values[name]) for name in lacking if name in values and name not in made_up}
+    return {name: as_sent(values[name]) for name in lacking if name in values and name not in made_up}, not unexpected
+
+
+def _from_pretrained(model: Any, stored: dict[str, torch.Tensor]) -> Any:
+    """Returns another model of this kind, and what the library says of the loading."""
+    types = {tensor.dtype for tensor in stored.values() if tensor.is_floating_point()}
+    return type(model).from_pretrained(
+        None,
+        config=model.config,
+        state_dict=stored,
+        dtype=types.pop() if len(types) == 1 else model.dtype,
+        ignore_mismatched_sizes=True,
+        output_loading_info=True,
+    )

@@ -2,55 +2,16 @@
 
 from __future__ import annotations
 
-import logging
-import warnings
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 
-import torch
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
-from torch.nn.modules.module import register_module_parameter_registration_hook
 
+from umbel.frameworks.torch.empty_module import attributes, other_tensors
 from umbel.frameworks.torch.parallel.group import RankGroup
 from umbel.sdk.api import Unsupported
-
-log = logging.getLogger("umbel.client")
-
-
-def without_weights(make: Callable[[], nn.Module]) -> nn.Module:
-    """Returns a module whose parameters are allocated but never written, so that they take no memory."""
-
-    def emptied(part: nn.Module, name: str, given: nn.Parameter) -> nn.Parameter:
-        if type(given) is nn.Parameter and not given.is_meta:
-            # On "meta", initializing a new parameter writes nothing. A loader replaces it, and expects a device.
-            _replace_values(given, "meta" if part._parameters.get(name) is None else "cpu")
-        return given
-
-    try:
-        with register_module_parameter_registration_hook(emptied), warnings.catch_warnings():
-            warnings.filterwarnings("ignore", ".*meta parameter")
-            module = make()
-        for tensor in (*module.parameters(), *_other_tensors(module).values()):
-            if tensor.is_meta:
-                _replace_values(tensor, "cpu")
-    except Exception as error:  # the factory reads its weights; any other fault comes again
-        log.warning("this rank makes the whole model, because the factory fails without weights: %s", error)
-        return make()
-    return module
-
-
-def _replace_values(tensor: torch.Tensor, device: str) -> None:
-    """The tensor stays the same object, so tied weights stay tied."""
-    empty = torch.empty_like(tensor, device=device)
-    other = nn.Parameter(empty, tensor.requires_grad) if isinstance(tensor, nn.Parameter) else empty
-    vars(other).update(vars(tensor))
-    torch.utils.swap_tensors(tensor, other)
-
-
-def _attributes(module: nn.Module) -> dict[str, object]:
-    return {f"{path}.{name}".lstrip("."): v for path, part in module.named_modules() for name, v in vars(part).items()}
 
 
 def _is_numeric(value: object) -> bool:
@@ -58,21 +19,14 @@ def _is_numeric(value: object) -> bool:
     return all(map(_is_numeric, value)) if isinstance(value, list | tuple) and value else type(value) in (int, float)
 
 
-def _other_tensors(module: nn.Module) -> dict[str, torch.Tensor]:
-    """Returns the buffers, and the tensors that are plain attributes."""
-    return dict(module.named_buffers()) | {
-        name: v for name, v in _attributes(module).items() if type(v) is torch.Tensor
-    }
-
-
 def distributed(module: nn.Module, wrap: Callable[[nn.Module], object], group: RankGroup) -> nn.Module:
     """Returns the wrapped or sharded module, with the values of rank 0. The job's model does not replace them all:
     frozen weights stay, and a trainer may keep the factory's weights as its reference."""
-    others = _other_tensors(module)
+    others = other_tensors(module)
     layout = [
         f"{n} {tuple(t.shape)} {t.dtype} {t.requires_grad}" for n, t in (*module.named_parameters(), *others.items())
     ]
-    layout += [f"{name} {value}" for name, value in _attributes(module).items() if _is_numeric(value)]
+    layout += [f"{name} {value}" for name, value in attributes(module).items() if _is_numeric(value)]
     for rows in zip_longest(*group.from_each(layout)):
         if len(set(rows)) > 1:
             name = next(filter(None, rows)).split()[0]

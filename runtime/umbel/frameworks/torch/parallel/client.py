@@ -19,6 +19,7 @@ from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 from umbel.frameworks.common.examples import Loader, sampler_of_ranks
 from umbel.frameworks.inferred.torch import optimizer_state
 from umbel.frameworks.torch.adapter import TorchClient
+from umbel.frameworks.torch.empty_module import without_weights
 from umbel.frameworks.torch.parallel.led_client import LedClient
 from umbel.frameworks.torch.tensors import as_tensor
 from umbel.sdk.api import Evaluation, Unsupported, Update
@@ -175,7 +176,7 @@ class ParallelClient(TorchClient, LedClient):
         from umbel.frameworks.torch.parallel.module import DistributedModule
 
         make = partial(self._new_module, ctx)
-        module = building.without_weights(make) if ctx.rank else self._made.pop().restored() if self._made else make()
+        module = without_weights(make) if ctx.rank else self._made.pop().restored() if self._made else make()
         if optimizer_state.find(module)[0]:
             raise Unsupported(KEPT)
         module = building.distributed(module, partial(self._wrap, ctx=ctx), group)

@@ -1,0 +1,74 @@
+"""Runs the process that calls the app's `initial`, within limits of time and memory, and reads why it has failed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import math
+import os
+import sys
+
+from umbel.common.failure import describe_end
+from umbel.errors import UmbelError
+from umbel.sizing.machine import own_memory
+from umbel.sizing.need import MIB
+from umbel.wire import forks
+from umbel.wire.spawn import Command, Spawned, spawn
+
+WATCH_SECONDS = 0.005  # in which a process cannot fill much more than 20 MB
+
+
+class OverLimit(UmbelError):
+    """The error that the process has taken too much time or memory, and was killed."""
+
+
+async def run(arguments: list[str], seconds: float, memory: float) -> tuple[int, bytes]:
+    """Returns the exit code and the standard error of the process. Raises OverLimit if it takes too long, or
+    more than ``memory`` bytes."""
+    server, stderr = forks.for_user_code(), asyncio.StreamReader(sys.maxsize)  # never full, while it is not read
+    reading, writing = os.pipe()
+    with io.FileIO(reading) as pipe:
+        try:
+            command = Command("umbel.client.initial", arguments, os.environ, (None, None, writing), fork_server=server)
+            child = await spawn(command, server)
+        finally:
+            os.close(writing)
+        try:
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stderr), pipe)
+            with contextlib.closing(transport):
+                async with asyncio.timeout(seconds):
+                    await _watch(child, memory)
+                    written = await stderr.read()
+                    return await child.wait(), written
+        except TimeoutError:
+            raise OverLimit(f"the app's `initial` took longer than {seconds} s") from None
+        finally:
+            if child.returncode is None:
+                child.kill()
+                await child.wait()
+
+
+async def _watch(child: Spawned, memory: float) -> None:
+    """Raises OverLimit as soon as the child takes more than ``memory`` bytes. A resource limit would not do,
+    because it also counts weights that are only allocated or mapped."""
+    while child.returncode is None and math.isfinite(memory):
+        if own_memory(child.pid) > memory:
+            raise OverLimit(f"the app's `initial` needs more than the {memory / MIB:.0f} MiB that are spare")
+        await asyncio.sleep(WATCH_SECONDS)
+
+
+def fault_of_app(stderr: str, status: int | None) -> str:
+    """Returns the child's last message as one line, and prints what it wrote before, such as a traceback.
+
+    This may be printed, since the child has never seen any data.
+    """
+    before, found, fault = f"\n{stderr}".rpartition("\numbel: ")
+    if written := (before if found else fault).strip("\n"):
+        print(written, file=sys.stderr)
+    if not found:
+        how = describe_end(status) if status and status < 0 else f"ended with status {status}"
+        return f"spec.app.client: the process that ran `initial` {how}"
+    line = " ".join(fault.split())
+    return line if line.startswith("spec.") else f"spec.app.client: {line}"
