@@ -66,6 +66,12 @@ def test_a_script_that_declares_is_asked_for_nothing(tmp_path):
     assert "declare federate" not in said
 
 
+@pytest.mark.parametrize(("silos", "least", "warned"), [(3, 31, True), (3, 30, False), (4, 31, False)])
+def test_too_few_examples_for_a_round_get_a_warning(tmp_path, silos, least, warned):
+    job = Job("client:app", silos=silos, privacy={"minExamples": least}).manifest
+    assert ("minExamples), but all silos have 30" in "".join(describe(federate(), job, {}, tmp_path))) == warned
+
+
 def test_missing_data_leave_the_rest_of_the_lines(tmp_path):
     said = lines(federate(lambda ctx: ctx.dataset.path.iterdir()), tmp_path)
     assert "is --data missing?" in said

@@ -73,11 +73,15 @@ def describe(
 ) -> Iterator[str]:
     """Yields lines on what Umbel infers about the client. The silos' state goes into the folder ``scratch``."""
     yield f"What Umbel takes from {job.spec.app.client}, and how to declare it:"
+    counts: list[int | None] = []
     for silo in job.spec.silos[:SHOWN]:
         (state := scratch / silo.name).mkdir()
         dataset = Dataset(silo.dataset, data.get(silo.dataset), (tables or {}).get(silo.dataset))
         context = Context(silo.name, dataset, job.spec.settings().of(silo.name), job.spec.seed, state_dir=state)
-        yield f"  {silo.name}: {_of_silo(copier(app)(), context)}"
+        count, said = _of_silo(copier(app)(), context)
+        counts.append(count)
+        yield f"  {silo.name}: {said}"
+    yield from _too_few(job, counts)
     if len(job.spec.silos) > SHOWN:
         yield f"  ({len(job.spec.silos) - SHOWN} more silos are not loaded)"
     yield from (f"  {line}" for line in app.declarations())
@@ -94,16 +98,26 @@ def describe(
     yield f"  buffers, which are only averaged: {_listed(made.buffers)}; {app.how_buffers}"
 
 
-def _of_silo(app: Adapter, context: Context) -> str:
+def _too_few(job: FederatedJob, counts: list[int | None]) -> Iterator[str]:
+    """Yields a warning if the training examples of all silos are known, and no round could begin with them."""
+    spec, total = job.spec, sum(count or 0 for count in counts)
+    known = None not in counts and 0 < len(counts) == len(spec.silos) and spec.silo_selector is None
+    if known and spec.rounds.total and total < (least := spec.privacy.min_examples):
+        yield f"  warning: a round needs {least} examples (spec.privacy.minExamples), but all silos have {total}"
+
+
+def _of_silo(app: Adapter, context: Context) -> tuple[int | None, str]:
+    """Returns the number of the silo's training examples, if it is known, and a line on them."""
     seed_globals(context.seed, 0, context.silo)
     try:
         if context.role == "Evaluate":
-            return f"{app.num_examples(context)} held-out examples; it only evaluates"
-        return f"{app.num_examples(context)} examples, {app.planned(context)}"
+            return 0, f"{app.num_examples(context)} held-out examples; it only evaluates"
+        count = app.num_examples(context)
+        return count, f"{count} examples, {app.planned(context)}"
     except Unsupported as error:
         raise CliError(f"{context.silo}: {error}") from error
     except Exception as error:
-        return f"not known, since the client's code raised {described(error)}; is --data missing?"
+        return None, f"not known, since the client's code raised {described(error)}; is --data missing?"
 
 
 def _listed(names: Iterable[str]) -> str:
