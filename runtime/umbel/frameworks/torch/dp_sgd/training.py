@@ -102,8 +102,8 @@ class PrivateTraining:
 
     def _add_gradient(self, backward: BackwardPass) -> None:
         trained = [parameter for parameter in self._parameters if parameter.requires_grad]
-        totals, rows = self._noise.for_step(trained), backward.batch.rows
-        undo_mean = rows if self._is_mean else 1
+        totals = [torch.zeros_like(it, dtype=torch.promote_types(it.dtype, torch.float32)) for it in trained]
+        undo_mean = backward.batch.rows if self._is_mean else 1
         for part in backward.parts():
             norms, drawn = part.norms() * undo_mean, torch.tensor(part.rows) < backward.batch.examples
             self._counts.count(norms[drawn])
@@ -113,7 +113,9 @@ class PrivateTraining:
                 if (gradients := part.by_example.get(parameter)) is not None:
                     gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
                     total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
-        for parameter, total in zip(trained, totals, strict=True):
+        # Only now is the step counted, since `parts` may have refused it.
+        for parameter, total, noise in zip(trained, totals, self._noise.for_step(trained), strict=True):
+            total += noise
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
             parameter.grad += total / self.batches.expected_size if self._is_mean else total
