@@ -35,7 +35,7 @@ from umbel.tensors.frozen import digest
 from umbel.tensors.layout import WRAPPERS, Array, Layout, is_float
 
 INITIAL_SECONDS = 600
-SPOOL_CHECK_BYTES = 512 * MIB  # enough for the libraries, such as torch with transformers
+SPOOL_CHECK_BYTES = 640 * MIB  # torch with transformers takes about 450 MiB
 
 
 class InitialModelError(UmbelError):
