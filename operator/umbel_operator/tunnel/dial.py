@@ -12,11 +12,13 @@ import os
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
-from urllib.parse import urlsplit
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 import aiohttp
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from umbel.common.files import stamp
 from umbel.errors import UmbelError
 from umbel.wire import proxies
 from umbel_operator.tunnel import carry, protocol
@@ -24,8 +26,10 @@ from umbel_operator.tunnel import carry, protocol
 OPEN_SECONDS = 20.0  # less than a call to the API server may take, so that its error is the one with the hop
 NAME, PROXY, CONNECTION, TLS = "name", "proxy", "connection", "outer TLS"
 WEBSOCKET, IDENTITY, TARGET = "WebSocket", "identity", "target"
+REFUSED_AT = {protocol.NOT_JOINED: IDENTITY, protocol.UNKNOWN_TARGET: TARGET, protocol.UNREACHABLE: TARGET}
 CA_VARIABLE = "SSL_CERT_FILE"
 NOT_YET_VALID, EXPIRED, OTHER_NAME = 9, 10, 62  # OpenSSL's verification codes
+UNKNOWN_CA = (2, 7, 18, 19, 20, 21)  # 7: a known CA has the same name, but another key
 FAULT_HEADER = "Umbel-Tunnel-Fault"
 
 
@@ -58,9 +62,15 @@ class Entrance:
     def proxy(self) -> str | None:
         """Raises TunnelError."""
         try:
-            return proxies.proxy_for(*self.address)
+            url = proxies.proxy_for(*self.address)
         except proxies.ProxyError as error:
             raise TunnelError(PROXY, str(error)) from None
+        parts = urlsplit(url or "")
+        user, password = (unquote(part or "", errors="ignore") for part in (parts.username, parts.password))
+        if ":" in user or any(ord(character) > 255 for character in user + password):  # aiohttp cannot send these
+            words = "the account in HTTPS_PROXY has a colon in its name, or a character outside Latin-1"
+            raise TunnelError(PROXY, f"{words}; use another name or password")
+        return url
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +108,8 @@ def _abort(transport: asyncio.Transport) -> None:
 
 
 async def _connect(session: aiohttp.ClientSession, entrance: Entrance) -> aiohttp.ClientWebSocketResponse:
-    proxy, context = entrance.proxy(), _context(entrance.authorities, os.environ.get(CA_VARIABLE, ""))
+    proxy, file = entrance.proxy(), os.environ.get(CA_VARIABLE, "")
+    context = _context(entrance.authorities, file, stamp(Path(file)) if file else None)
     try:
         return await session.ws_connect(
             entrance.url + protocol.PATH,
@@ -126,14 +137,15 @@ async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, 
         words = "the WebSocket was opened, but no entrance answers in it; check that the proxy passes on its messages"
         raise TunnelError(WEBSOCKET, words) from None
     if verdict.refused:
-        hop = TARGET if verdict.refused in (protocol.UNKNOWN_TARGET, protocol.UNREACHABLE) else IDENTITY
+        hop = REFUSED_AT.get(verdict.refused, WEBSOCKET)
         raise TunnelError(hop, "".join(c if c.isprintable() else " " for c in verdict.message[:300]))
     return challenge.time
 
 
 @functools.lru_cache(maxsize=4)
-def _context(authorities: str, file: str) -> ssl.SSLContext:
-    """The outer TLS is only transport, so its certificate may be a public one, the hub's own, or a proxy's."""
+def _context(authorities: str, file: str, _stamp: object) -> ssl.SSLContext:
+    """The outer TLS is only transport, so its certificate may be a public one, the hub's own, or a proxy's.
+    ``_stamp``: of the file, so that it is read again once it was replaced."""
     context = ssl.create_default_context()
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 refuses the CAs of many inspecting proxies
     context.load_verify_locations(cadata=authorities)
@@ -176,6 +188,12 @@ def _certificate_fault(error: Exception, host: str) -> str:
         return f"the certificate of {host} is not valid at this time; set this machine's clock, or have it renewed"
     if code == OTHER_NAME:
         return f"the certificate is not for {host}; the hub's ingress needs one for that name"
+    if code not in UNKNOWN_CA:
+        cause = getattr(error, "verify_message", error)
+        return (
+            f"the certificate of {host} is invalid ({cause}); the hub needs another one (its chart's "
+            "entrance.tlsSecret), or the proxy does if it inspects TLS"
+        )
     return (
         f"an unknown CA has signed the certificate of {host}; if a proxy inspects TLS, name its CA in {CA_VARIABLE} "
         "(the chart's outlet.authorities)"
@@ -186,7 +204,7 @@ def _handshake_fault(status: int, where: str) -> str:
     if status in (101, 426):
         return "the request to open a WebSocket was dropped; have the hub's ingress and the proxy pass on WebSockets"
     if status == 429:
-        return "the entrance has too many connections; try again later"
+        return "a proxy or the hub's ingress limits the requests (status 429); try again later"
     if status >= 500:
         return f"{where} does not reach the entrance (status {status}); have the hub's administrator check its pods"
     if status in (401, 403):

@@ -11,7 +11,7 @@ import contextlib
 import secrets
 import time
 from collections import Counter as Tally
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 
 import aiohttp
@@ -37,8 +37,10 @@ OUTCOMES = (
 @dataclass(frozen=True, slots=True)
 class EntranceLimits:
     """The limits of one replica. A stranger is a caller that has not proved to be a silo, and is known by its address.
-    Strangers have limits of their own, so they cannot use up those of silos."""
+    Strangers have limits of their own, so they cannot use up those of silos. A silo's limits hold once for its agent
+    and once for its clients. ``handshakes``: the callers that have not answered the challenge yet."""
 
+    handshakes: int = 1024
     silo_connections: int = 128
     connections: int = 8192
     stranger_connections: int = 64
@@ -77,10 +79,48 @@ class Slots:
                 del self._taken[caller]
 
 
+class Handshakes:
+    """Limits the callers whose answer to the challenge is awaited. Nobody can tell a silo among them, so a new one is
+    never refused. Instead, the address with the most loses its oldest: a silo answers within one round trip."""
+
+    def __init__(self, most: int) -> None:
+        self._free = most
+        self._waiting: dict[str, list[asyncio.Timeout]] = {}  # by address, the oldest first
+
+    @contextlib.asynccontextmanager
+    async def wait(self, address: str) -> AsyncIterator[None]:
+        """Raises TimeoutError after REQUEST_SECONDS, or TunnelRefused if a newer one has taken the place."""
+        if not self._free:
+            crowded = max(self._waiting, key=lambda each: len(self._waiting[each]))
+            self._release(crowded, oldest := self._waiting[crowded][0])
+            if not oldest.expired():
+                oldest.reschedule(0)
+        limit = asyncio.timeout(REQUEST_SECONDS)
+        self._waiting.setdefault(address, []).append(limit)
+        self._free -= 1
+        try:
+            async with limit:
+                yield
+        except TimeoutError:
+            if limit in self._waiting.get(address, ()):
+                raise
+            raise TunnelRefused(protocol.THROTTLED, "the entrance has too many callers; try again later") from None
+        finally:
+            self._release(address, limit)
+
+    def _release(self, address: str, limit: asyncio.Timeout) -> None:
+        if limit in (own := self._waiting.get(address, [])):
+            own.remove(limit)
+            self._free += 1
+            if not own:
+                del self._waiting[address]
+
+
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """Why a tunnel may be open. ``silo``, ``key``: "" and None for a stranger."""
+    """Why a tunnel may be open. ``silo``, ``key``: "" and None for a stranger. ``caller``: whose limits it uses."""
 
+    caller: str
     silo: str
     key: ec.EllipticCurvePublicKey | None
     target: str
@@ -95,6 +135,7 @@ class EntranceService:
     ) -> None:
         limits, now = limits or EntranceLimits(), time.monotonic()
         self._directory, self._proxies = directory, proxies
+        self._handshakes = Handshakes(limits.handshakes)
         self._silos = Slots(limits.silo_connections, limits.connections)
         self._strangers = Slots(limits.stranger_connections, limits.strangers_connections)
         self._silo_rates = RateLimits(limits.silo_per_minute, 100 * limits.silo_per_minute, now)
@@ -136,17 +177,14 @@ class EntranceService:
         if socket.can_prepare(http).protocol is None:
             self._asked.labels(protocol.MALFORMED).inc()
             raise web.HTTPUpgradeRequired(text=f"open a WebSocket with the subprotocol {protocol.SUBPROTOCOL}\n")
-        caller, transport = self._address_of(http), http.transport
+        origin, transport = self._address_of(http), http.transport
         try:
-            with self._strangers.take(caller):
-                await socket.prepare(http)
-                permit = await self._admit(socket, caller)
-            with self._silos.take(permit.silo) if permit.silo else self._strangers.take(caller):
+            await socket.prepare(http)
+            permit = await self._admit(socket, origin)
+            with (self._silos if permit.silo else self._strangers).take(permit.caller):
                 await self._serve(socket, permit)
         except TunnelRefused as refused:
             self._asked.labels(refused.verdict.refused).inc()
-            if not socket.prepared:
-                raise web.HTTPTooManyRequests from None
             with contextlib.suppress(OSError):
                 await socket.send_str(refused.verdict.model_dump_json())
         except OSError:
@@ -163,21 +201,23 @@ class EntranceService:
         told = forwarded[-self._proxies].strip() if 0 < self._proxies <= len(forwarded) else ""
         return told[:64] or http.remote or ""
 
-    async def _admit(self, socket: web.WebSocketResponse, caller: str) -> Permit:
+    async def _admit(self, socket: web.WebSocketResponse, origin: str) -> Permit:
         """Raises TunnelRefused or OSError. A stranger does not learn which silos or jobs exist."""
         challenge = Challenge(nonce=secrets.token_hex(32), time=time.time())
         await socket.send_str(challenge.model_dump_json())
         try:
-            async with asyncio.timeout(REQUEST_SECONDS):
+            async with self._handshakes.wait(origin):
                 request = protocol.read(TunnelRequest, (await socket.receive()).data)
         except (ValueError, TimeoutError):
             raise TunnelRefused(protocol.MALFORMED, "answer the challenge with a request that names a target") from None
         key = self._directory.key(request.silo)
         silo = request.silo if key is not None and protocol.is_signed_by(key, request, challenge) else ""
-        if not (self._silo_rates if silo else self._stranger_rates).admit(silo or caller, time.monotonic()):
+        part = "agent" if request.target in (protocol.JOIN, protocol.API) else "clients"
+        caller = f"{silo}/{part}" if silo else origin
+        if not (self._silo_rates if silo else self._stranger_rates).admit(caller, time.monotonic()):
             raise TunnelRefused(protocol.THROTTLED, "too many new connections; wait a minute")
         if (address := self._directory.find(request.target, silo)) is not None:
-            return Permit(silo, key if silo else None, request.target, address)
+            return Permit(caller, silo, key if silo else None, request.target, address)
         if silo:
             raise TunnelRefused(protocol.UNKNOWN_TARGET, "no job of this silo has a server of that name")
         words = "the hub knows no silo with this key; if it was removed or invited again, join with a new bundle"

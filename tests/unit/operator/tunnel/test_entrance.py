@@ -13,6 +13,7 @@ import aiohttp
 import pytest
 from unit.operator.tunnel.entrance import LOCAL, SERVER, Hub, serving
 
+from umbel_operator.hub.entrance import service
 from umbel_operator.hub.entrance.service import EntranceLimits
 from umbel_operator.tunnel import carry, protocol
 from umbel_operator.tunnel.dial import Entrance, TunnelError, dial
@@ -181,8 +182,37 @@ async def test_strangers_are_counted_by_the_address_that_the_ingress_has_seen() 
         assert [await refusal(hub, join, told) for told in ("192.0.2.1", "192.0.2.2")] == ["", protocol.THROTTLED]
 
 
-async def test_a_stranger_that_says_nothing_holds_only_its_own_connections() -> None:
-    async with serving(EntranceLimits(stranger_connections=1), proxies=1) as hub, challenged(hub, "192.0.2.1"):
-        with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
-            await challenged(hub, "192.0.2.1").__aenter__()
+@pytest.mark.parametrize("limits", [EntranceLimits(silo_connections=1), EntranceLimits(silo_per_minute=1)])
+async def test_clients_do_not_use_up_the_limits_of_their_agent(limits: EntranceLimits) -> None:
+    async with serving(limits) as hub:
+        silo = hub.admit("a")
+        hub.give_job("a")
+        async with dial(silo, SERVER):
+            assert await reached(silo, SERVER) == "no WebSocket"
+            assert await reached(silo, "api") == "api"
+
+
+async def test_strangers_with_open_tunnels_do_not_keep_a_silo_out() -> None:
+    async with serving(EntranceLimits(handshakes=1, strangers_connections=1)) as hub, dial(hub.stranger, "join"):
+        assert await reached(hub.stranger, "join") == "no WebSocket"
         assert await reached(hub.admit("a"), "api") == "api"
+
+
+@pytest.mark.parametrize(
+    ("addresses", "ended"), [(["", "", ""], 0), (["192.0.2.1", "192.0.2.2", "192.0.2.2"], 1)], ids=["hidden", "seen"]
+)
+async def test_a_caller_that_says_nothing_makes_room_for_a_silo(addresses: list[str], ended: int) -> None:
+    async with serving(EntranceLimits(handshakes=3), proxies=1) as hub, contextlib.AsyncExitStack() as stack:
+        silent = [(await stack.enter_async_context(challenged(hub, address)))[0] for address in addresses]
+        silo = hub.admit("a")
+        assert [await reached(silo, "api") for _ in range(2)] == ["api", "api"]
+        assert protocol.read(TunnelVerdict, await silent.pop(ended).receive_str()).refused == protocol.THROTTLED
+        for websocket in silent:
+            await websocket.send_str(TunnelRequest(target="join").model_dump_json())
+            assert protocol.read(TunnelVerdict, await websocket.receive_str()).refused == ""
+
+
+async def test_a_challenge_is_not_awaited_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "REQUEST_SECONDS", 0.01)
+    async with serving() as hub, challenged(hub) as (websocket, _):
+        assert protocol.read(TunnelVerdict, await websocket.receive_str()).refused == protocol.MALFORMED

@@ -13,6 +13,8 @@ from types import SimpleNamespace
 import aiohttp
 import pytest
 from commands import umbel
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from tunnels import HOST, InspectingProxy, server_context
 from umbel_cluster.ports import free_port
 from unit.operator.tunnel.entrance import AUTHORITY, Hub, serving
@@ -72,10 +74,12 @@ async def test_directly_with_the_hubs_own_certificate(tmp_path: Path) -> None:
         ("https_proxy", "http://silo:s3cret-of-last-year@{}", "proxy", "refuses the one given"),
         ("https_proxy", "http://silo:s3cret@127.0.0.1:{closed}", "proxy", "(Connection refused); check HTTPS_PROXY"),
         ("https_proxy", "socks5://silo:s3cret@{}", "proxy", "does not support socks5"),
+        ("https_proxy", "http://silo:s3cret%E2%82%AC@{}", "proxy", "a character outside Latin-1"),
+        ("https_proxy", "http://si%3Alo:s3cret@{}", "proxy", "a colon in its name"),
         ("SSL_CERT_FILE", "", "outer TLS", "an unknown CA has signed the certificate of hub.example.org"),
         ("SSL_CERT_FILE", __file__, "outer TLS", "has no certificates"),
     ],
-    ids=["no password", "wrong password", "no proxy", "socks", "unknown CA", "no PEM"],
+    ids=["no password", "wrong password", "no proxy", "socks", "euro sign", "colon", "unknown CA", "no PEM"],
 )
 async def test_a_wrong_setting(
     behind: InspectingProxy, monkeypatch: pytest.MonkeyPatch, variable: str, value: str, hop: str, words: str
@@ -99,6 +103,33 @@ async def test_an_ingress_that_changes_the_request(behind: InspectingProxy, old:
         tried, fault = await steps(silo_of(hub, behind))
     assert tried == ["proxy", "outer TLS", "WebSocket"]
     assert words in fault
+
+
+async def test_a_replaced_ca_file_is_read_again(behind: InspectingProxy) -> None:
+    right = behind.ca_file.read_bytes()
+    behind.ca_file.write_bytes(pki.Authority.generate().bundle + b"\n" * 16)  # of another size
+    async with serving() as hub:
+        silo = silo_of(hub, behind)
+        assert "an unknown CA" in (await steps(silo))[1]
+        behind.ca_file.write_bytes(right)
+        assert (await steps(silo))[1] == ""
+
+
+async def test_a_ca_that_may_not_sign_the_host_is_not_called_unknown(tmp_path: Path) -> None:
+    key, usual = AUTHORITY.key, AUTHORITY.certificate
+    builder = x509.CertificateBuilder(
+        usual.issuer, usual.subject, key.public_key(), 1, usual.not_valid_before_utc, usual.not_valid_after_utc
+    )
+    for extension in (
+        *(each.value for each in usual.extensions),
+        x509.NameConstraints([x509.DNSName("internal")], None),
+    ):
+        builder = builder.add_extension(extension, critical=isinstance(extension, x509.BasicConstraints))
+    constrained = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    async with serving(context=server_context(AUTHORITY, "localhost", tmp_path)) as hub:
+        tried, fault = await steps(Entrance(hub.url, constrained.decode()))
+    assert tried[-1] == "outer TLS"
+    assert "is invalid (permitted subtree violation); the hub needs another one" in fault
 
 
 async def test_a_host_that_the_proxy_does_not_allow(behind: InspectingProxy) -> None:
