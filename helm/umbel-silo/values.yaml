@@ -238,7 +238,7 @@ networkPolicy:
     cidrs: []
   # Where the hub is.
   hub:
-    # Ports of the hub's API server and of its join service.
+    # Ports of the hub's API server, join service or entrance. An entrance in `join.bundle` needs no entry.
     ports: [443, 6443, 8444]
     # Address ranges of the hub. If empty, any address.
     cidrs: []

@@ -99,6 +99,18 @@ def test_an_invitation_to_an_entrance_gives_a_silo_its_outlet(tmp_path: Path) ->
     assert silo["Role", "umbel-agent"]["rules"][-1]["resourceNames"] == ["umbel-outlet"]
 
 
+@pytest.mark.parametrize(
+    ("url", "ports"), [("wss://hub:9443", {1, 8443, 9443}), ("wss://hub", {1, 443, 8443}), ("https://hub:9443", {1})]
+)
+def test_a_silo_may_reach_the_entrance_of_its_bundle(tmp_path: Path, url: str, ports: set[int]) -> None:
+    (tmp_path / "bundle").write_text(f"kind: JoinBundle\nsilo: a\nurl: {url}\n")
+    values = "networkPolicy.hub.ports={1},networkPolicy.hub.cidrs={192.0.2.0/24}"
+    silo = made(charts.SILO, values, f"--set-file=join.bundle={tmp_path / 'bundle'}")
+    rules = silo["NetworkPolicy", "umbel-agent"]["spec"]["egress"]
+    to_hub = [rule for rule in rules if rule.get("to") == [{"ipBlock": {"cidr": "192.0.2.0/24"}}]]
+    assert {each["port"] for rule in to_hub for each in rule["ports"]} == ports
+
+
 def test_an_upgrade_that_reuses_older_values_adds_nothing() -> None:
     hub = made(charts.HUB, "crds.enabled=false,entrance=null,alerts.entranceRefuses=null,prometheusRule.enabled=true")
     silo = made(charts.SILO, "site.silo=a,join.existingSecret=bundle,outlet=null")

@@ -36,7 +36,14 @@ spec:
         - {port: {{ regexFind ":[0-9]+/?$" $value | trimAll ":/" | default "80" }}, protocol: TCP}
     {{- end }}
     {{- end }}
-    {{- range list .Values.networkPolicy.apiServer .Values.networkPolicy.hub }}
+    {{- $places := list .Values.networkPolicy.apiServer .Values.networkPolicy.hub }}
+    {{- if include "umbel-silo.hasOutlet" . }}
+    {{- /* The port of the entrance's URL, and that of its pods, which a policy sees in the hub's own cluster. */}}
+    {{- $port := (.Values.join.bundle | fromYaml).url | default "" | toString | regexFind ":[0-9]+/?$" | trimAll ":/" }}
+    {{- $ports := list ($port | default "443") "8443" | uniq }}
+    {{- $places = append $places (dict "ports" $ports "cidrs" .Values.networkPolicy.hub.cidrs) }}
+    {{- end }}
+    {{- range $places }}
     - ports:
         {{- range .ports }}
         - {port: {{ . }}, protocol: TCP}
