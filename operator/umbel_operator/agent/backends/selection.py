@@ -52,7 +52,8 @@ class OpenBackend:
     async def outlet(self, site: SiteFile, *, entrance: bool) -> AsyncIterator[None]:
         """Leads the clients through the outlet, if they need one. ``entrance``: whether the silo has joined through
         one. Raises CliError."""
-        _check_way(site, through_entrance=entrance)
+        if fault := way_fault(site, through_entrance=entrance):
+            raise CliError(fault)
         backend, directory = self.backend, self.directory
         wanted = site.slurm.relay if site.slurm is not None else LOOPBACK if entrance else None
         async with AsyncExitStack() as stack:
@@ -143,19 +144,24 @@ def _local(site: SiteFile, directory: StateDirectory) -> Backend:
     return SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds)
 
 
-def _check_way(site: SiteFile, *, through_entrance: bool) -> None:
-    """Raises CliError if the site file was written for the other way to the hub."""
+def way_fault(site: SiteFile, *, through_entrance: bool) -> str:
+    """Returns what is wrong if the site file was written for the other way to the hub, or else ""."""
     uses = "this silo has joined through the hub's entrance"
     if not through_entrance:
         if site.network.outlet is not None:
-            remedy = "join with a bundle whose URL begins with wss://, or take out network.outlet (outlet.enabled)"
-            raise CliError(f"network.outlet: this silo has not joined through the hub's entrance; {remedy}")
+            return (
+                "network.outlet: this silo has not joined through the hub's entrance; take out network.outlet "
+                "(outlet.enabled), or join with a bundle whose URL begins with wss://. If you gave one, the agent's "
+                "log says why it was not accepted"
+            )
     elif site.policy.servers:
-        raise CliError(f"policy.servers: does not apply, because {uses}; take it out")
+        return f"policy.servers: does not apply, because {uses}; take it out"
     elif site.slurm is not None and site.slurm.relay is None:
-        raise CliError(f"slurm.relay: is missing, and {uses}; add it, so that compute nodes can reach the outlet")
+        return f"slurm.relay: is missing, and {uses}; add it, so that compute nodes can reach the outlet"
     elif site.slurm is None and site.process is None and site.network.outlet is None:
-        raise CliError(f"network.outlet: is missing, and {uses}; set outlet.enabled=true in the silo's chart")
+        remedy = "give the silo's chart the wss:// bundle again, or set outlet.enabled=true with join.existingSecret"
+        return f"network.outlet: is missing, and {uses}; {remedy}"
+    return ""
 
 
 def _executable(field: str, path: str) -> None:

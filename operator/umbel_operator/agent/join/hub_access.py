@@ -19,14 +19,14 @@ from umbel.errors import CliError
 from umbel_operator import kube, logs
 from umbel_operator.agent import credentials
 from umbel_operator.agent.backends.local.directory import StateDirectory
-from umbel_operator.agent.backends.selection import OpenBackend, default_directory
+from umbel_operator.agent.backends.selection import OpenBackend, default_directory, way_fault
 from umbel_operator.agent.credentials import HubCredentials, RenewedToken, TokenSource
 from umbel_operator.agent.join import client, decisions, rejoining
 from umbel_operator.agent.join.decisions import AlreadyRemoved, HubMembership, JoinError
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
 from umbel_operator.agent.join.tokens import JoinedToken
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.joining import Bundle, BundleError, read_bundle
+from umbel_operator.joining import Bundle, BundleError, is_entrance, read_bundle
 
 START_SECONDS = 10.0
 LEFT_SECONDS = 10.0  # how often a removed silo checks for a new bundle
@@ -86,15 +86,21 @@ class HubAccess:
             if place.silo is not None and options.secret:
                 await _fetch_kubeconfig(place.silo, place.namespace, options.secret, held)
             return held, RenewedToken(held, place.silo, place.namespace, options.secret)
+        pauses = Backoff(first=1.0, longest=60.0)
         while True:
             stays = place.silo is not None
             membership = await _membership(self._store, options.bundle, self._site.silo, self._adopt, stays=stays)
             self._bundles = rejoining.BundleFile(options.bundle, membership, self._store)
             await self._bundles.look()
-            if self._bundles.accepted is None:
+            entrance = is_entrance(membership.url)
+            if self._bundles.accepted is not None:
+                await self._adopt(self._bundles.accepted)
+            elif self._bundles.waiting() and (fault := way_fault(self._site, through_entrance=entrance)):
+                logs.warning("the agent cannot start until the hub accepts its bundle", error=fault)
+                await asyncio.sleep(pauses.next())
+            else:
                 held = HubCredentials(None)
                 return held, JoinedToken(membership, self._store, held)
-            await self._adopt(self._bundles.accepted)
 
     async def run(self, agent: Coroutine[Any, Any, None]) -> bool:
         """Runs the agent. Returns True if it was stopped because the silo has joined with a new bundle."""

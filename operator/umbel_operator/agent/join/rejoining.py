@@ -64,8 +64,7 @@ class BundleFile:
             await asyncio.gather(working, return_exceptions=True)
 
     async def look(self) -> None:
-        bundle = self._read()
-        if bundle is None or bundle in self._refused or not decisions.may_replace(self._kept, bundle):
+        if (bundle := self.waiting()) is None:
             return
         try:
             self.accepted = await client.join(await candidate(self._store, bundle), bundle.token, time.time())
@@ -75,6 +74,13 @@ class BundleFile:
             logs.warning("the new bundle was not accepted; the silo keeps its present membership", error=str(error))
             if not error.temporary:
                 self._refused.add(bundle)
+
+    def waiting(self) -> Bundle | None:
+        """Returns the file's bundle if it is a new one that the hub has not refused."""
+        bundle = self._read()
+        if bundle is None or bundle in self._refused or not decisions.may_replace(self._kept, bundle):
+            return None
+        return bundle
 
     def _read(self) -> Bundle | None:
         try:

@@ -17,7 +17,7 @@ from umbel_operator import joining, kube
 from umbel_operator.access import AccessError, default_kubeconfig
 from umbel_operator.agent import credentials
 from umbel_operator.agent.backends.base import BackendError
-from umbel_operator.agent.backends.selection import default_directory
+from umbel_operator.agent.backends.selection import default_directory, way_fault
 from umbel_operator.agent.join.store import FileStore, SecretStore
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
@@ -94,14 +94,14 @@ def check_command(
     _show_open_choices(site)
     if hub is None and not hub_secret and not volumes:
         entrance = asyncio.run(check.entrance_of(FileStore(state_dir or default_directory(site.silo))))
-        return 0 if entrance is None else _show(asyncio.run(check.way(entrance)))
+        return 0 if entrance is None else _show(asyncio.run(_way(site, entrance)))
     codes = [_show([check.policy(site)])]
 
     async def work(silo: kube.Kube | None) -> None:
         here = namespace or (silo.access.namespace if silo is not None else "")
         if hub is not None or hub_secret:
             with contextlib.closing(credentials.HubCredentials(hub)) as held:
-                looks = await _hub_looks(silo, here, hub_secret, held, added=hub is not None)
+                looks = await _hub_looks(site, silo, here, hub_secret, held, added=hub is not None)
             codes.append(_show(looks))
             if looks[-1][0] == "joining":
                 return
@@ -114,7 +114,13 @@ def check_command(
 
 
 async def _hub_looks(
-    silo: kube.Kube | None, namespace: str, secret: str, held: credentials.HubCredentials, *, added: bool
+    site: SiteFile,
+    silo: kube.Kube | None,
+    namespace: str,
+    secret: str,
+    held: credentials.HubCredentials,
+    *,
+    added: bool,
 ) -> list[check.Look]:
     """``added``: the silo has a kubeconfig, and no invitation."""
     if added or silo is None:
@@ -122,9 +128,14 @@ async def _hub_looks(
             await credentials.fetch(silo, namespace, secret, held)
         return [await check.hub(held)]
     entrance = await check.entrance_of(SecretStore(silo, namespace, secret))
-    looks = [] if entrance is None else await check.way(entrance)
+    looks = [] if entrance is None else await _way(site, entrance)
     looks.append(await check.joined(silo, namespace, secret, held))
     return looks if any(fault for _, fault in looks) else [*looks, await check.hub(held, entrance)]
+
+
+async def _way(site: SiteFile, entrance: Entrance) -> list[check.Look]:
+    fault = way_fault(site, through_entrance=True)
+    return ([("the site file", fault)] if fault else []) + await check.way(entrance)
 
 
 def _entrance_of(path: Path) -> Entrance:
