@@ -15,6 +15,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from umbel.common.files import stamp
+from umbel.server.hardening import allow_connections
 from umbel.wire.accepting import Accepting
 from umbel_operator import health, logs
 from umbel_operator.hub.entrance.directory import Address, Directory
@@ -44,6 +45,7 @@ class EntranceSettings:
 
 async def serve(kube: Kube, settings: EntranceSettings) -> None:
     """Runs until it is cancelled. Raises OSError if it cannot listen."""
+    allow_connections()  # a tunnel takes two files, and many containers begin with a limit of 1,024
     api, registry, ready = urlsplit(kube.access.server), CollectorRegistry(), asyncio.Event()
     directory = Directory(settings.join, (api.hostname or "", api.port or 443))
     service = EntranceService(directory, registry, settings.proxies)

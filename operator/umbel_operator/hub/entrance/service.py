@@ -191,8 +191,9 @@ class EntranceService:
             if not socket.prepared:  # the caller has gone
                 raise web.HTTPBadRequest from None
         await carry.close(socket)
-        if transport is not None and transport.get_write_buffer_size():
-            transport.abort()  # or a caller that reads nothing would keep it open
+        with contextlib.suppress(AttributeError):  # asyncio's TLS transport fails like this once it is closed
+            if transport is not None and transport.get_write_buffer_size():
+                transport.abort()  # or a caller that reads nothing would keep it open
         return socket
 
     def _address_of(self, http: web.Request) -> str:
