@@ -16,7 +16,6 @@ import contextlib
 import dataclasses
 import functools
 import os
-import resource
 import ssl
 import sys
 import tempfile
@@ -33,6 +32,7 @@ from lines import ROUNDS, Line, ended, run
 from processes import NAME, Server, Work
 from prometheus_client import CollectorRegistry
 
+from umbel.server.hardening import allow_connections
 from umbel.wire import pki
 from umbel_operator import joining, names
 from umbel_operator.agent.outlet.relay import Relay
@@ -222,7 +222,7 @@ async def main() -> None:
     parser.add_argument("--silos", type=int, default=1000, help="that are idle")
     parser.add_argument("--serve", nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    allow_connections()
     if options.serve:
         return await serve(int(options.serve[0]), int(options.serve[1]), options.serve[2])
     for tls, way in WAYS.items():
