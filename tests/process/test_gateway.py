@@ -69,7 +69,7 @@ async def test_clients_of_both_transports_dial_one_address(processes: Processes,
         return leads
 
     gateway = Relay(look, limit=100)
-    port = await gateway.start("127.0.0.1", [0])
+    port = await gateway.start("127.0.0.1", 0)
     try:
         clients = []
         for silo, scheme in SILOS.items():
