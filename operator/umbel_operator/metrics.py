@@ -34,7 +34,10 @@ WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",
+    "PreparationFailed",
     "ColumnsDiffer",
+    "TooFewExamples",
+    "NothingEvaluated",
     "Diverged",
     "StrategyFailed",
     "DeadlineExceeded",

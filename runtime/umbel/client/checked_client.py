@@ -257,7 +257,7 @@ class CheckedClient(UserCodeCaller):
         if self.files is not None:
             own = own_metrics.OwnEvaluation(batch.round, found.examples, found.metrics)
             own_metrics.note(self._info.state, self.job.uid, own)
-        return EvaluationReply.of(found.examples, found.metrics)
+        return EvaluationReply.of(found.examples, found.metrics, found.columns)
 
     # ---- for the caller
 

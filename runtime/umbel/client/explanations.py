@@ -8,6 +8,7 @@ REMEDIES: dict[int, str] = {
     pb.NOT_FINITE: "it has values that are not finite; lower the learning rate of the client's code",
     pb.PARTIAL_REFUSED: "it is unfinished work, which spec.rounds.partialUpdates refuses; raise rounds.timeoutSeconds",
     pb.STRATEGY_REFUSED: "the job's strategy does not admit it; FedNova needs `ctx.steps`, q-FedAvg a loss from 0 up",
+    pb.OTHER_COLUMNS: "its columns have another order than the other devices'; list them in spec.data.features",
     pb.BAD_EXAMPLES: "it counts more examples than spec.limits.maxExamples, or none; correct the count or the limit",
 }
 

@@ -105,7 +105,7 @@ class TrainingMember(Member):
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
-        self._code.sends_columns = COLUMNS in welcome.features and not self._protection.hides_rows
+        self._code.sends_columns = COLUMNS in welcome.features and self._protection.noise is None
         self._protection.declares(self._code.examples)
         message = declare(self._code.examples, self._code.receipt, weight)
         message.declare.undebited = self._protection.undebited

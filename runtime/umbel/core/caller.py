@@ -229,7 +229,7 @@ class UserCodeCaller(ABC):
     def _evaluate(self, batch: TaskBatch, place: int, seeds: Seeds) -> Measurement:
         app = self.client(batch.silos[place])
         seed_each(*seeds)
-        found = app.evaluate(*self.arguments(batch, place, self.progress(1.0)))
+        found = app.evaluate(*self.arguments(batch, place, progress := self.progress(1.0)))
         if self.follows:
             return Measurement(1, {})
         if not isinstance(found, Evaluation):
@@ -247,7 +247,7 @@ class UserCodeCaller(ABC):
             )
             for name in silo_privacy.withheld(measured, metrics):
                 self.remark(batch.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
-        return Measurement(examples, metrics)
+        return Measurement(examples, metrics, columns=progress.columns)
 
     def arguments(
         self, batch: TaskBatch, place: int, progress: Progress, terms: GradientTerms | None = None

@@ -1,8 +1,11 @@
-"""Compares the names of the columns on which the silos have trained, in a job that declares no features.
+"""Compares the names of the columns that the silos give the model, in a job that declares no features.
 
 A model knows its inputs only by position, so the mean of models with different orders is wrong. Nothing is reordered
-here: a conflict fails the job. Names can depend on a silo's rows, as those of `get_dummies` do. So they stay in memory,
-and no message has them, until ``minCohort`` silos have sent the same ones. Then they are stored with the model.
+here: a conflict fails the job. No device may fail a pool's job, so there only its result is refused.
+
+Names are a schema, and travel without masks or noise. But a silo's code can make them of its rows, as `get_dummies`
+does. So they stay in memory, and no message has them, until ``minCohort`` silos have sent the same ones. Then they are
+stored with the model.
 """
 
 from __future__ import annotations
@@ -24,15 +27,18 @@ CONFLICT: Final = (
 class Columns:
     """The names that the silos have sent. In ``saved``, `COLUMNS` has the agreed ones, or none if they have differed.
 
-    ``wanted``: whether the job compares names. They would bypass masks and noise, and no device may fail a pool's job.
+    ``wanted``: whether the job compares names.
     """
 
     def __init__(self, job: FederatedJob, saved: Mapping[str, Any]) -> None:
-        spec, privacy = job.spec, job.spec.privacy
-        declared = spec.data is not None and spec.data.features
-        self.wanted = not (declared or spec.pool or privacy.secure_aggregation or privacy.differential_privacy)
-        self._least = privacy.min_cohort
+        spec = job.spec
+        self.wanted = spec.data is None or not spec.data.features
+        self._least, self._in_pool = spec.privacy.min_cohort, spec.pool is not None
         self._saved = {key: list(saved[key]) for key in (INITIAL, COLUMNS) if key in saved}
+        self.forget()
+
+    def forget(self) -> None:
+        """Keeps only the stored names."""
         self._first = tuple(self._saved.get(COLUMNS, ()))
         self._positions = {name: at for names in self._saved.values() for at, name in enumerate(names)}
         self._silos: set[str] = set()
@@ -44,6 +50,8 @@ class Columns:
             return True
         if any(self._positions.get(name, at) != at for name, at in positions.items()):
             return False
+        if self._in_pool and (COLUMNS in self._saved or (self._first and tuple(names) != self._first)):
+            return True  # devices are too many to remember, and none may erase what the others have agreed on
         if silo not in self._silos:  # so a silo cannot fill the memory with new names in each round
             self._silos.add(silo)
             self._positions |= positions

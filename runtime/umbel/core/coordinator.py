@@ -13,7 +13,7 @@ the engine's state at that moment, because the engine may go on before the step'
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -127,8 +127,9 @@ class Coordinator:
         """
         event, now = arrival.event, self._host.clock()
         is_due = arrival.columns and not self.engine.check_upload(event.silo, event.epoch, event.round, event.attempt)
-        if is_due and not self.columns.take(event.silo, arrival.columns):
-            self.handle(ev.CannotContinue(reasons.COLUMNS_DIFFER, CONFLICT))
+        if is_due and self._refuses_columns(event.silo, arrival.columns):
+            self.handle(ev.UpdateSpoiled(event.silo, event.round, event.attempt, "OTHER_COLUMNS"))
+            return do.Reject(event.silo, "REJECTED", "OTHER_COLUMNS")
         # The strategy is asked first, since every update that the engine accepts must enter the sum.
         admitted = self._admit(event)
         if admitted is None:
@@ -151,6 +152,13 @@ class Coordinator:
                 self._perform(action)
         return refusal
 
+    def _refuses_columns(self, silo: str, names: Sequence[str]) -> bool:
+        """Whether a device's result has to be refused. In a job with silos, a conflict ends the job instead."""
+        conflicts, in_pool = not self.columns.take(silo, names), self._job.spec.pool is not None
+        if conflicts and not in_pool:
+            self.handle(ev.CannotContinue(reasons.COLUMNS_DIFFER, CONFLICT))
+        return conflicts and in_pool
+
     def _admit(self, event: ev.UpdateArrived) -> AdmittedUpdate | None:
         examples = self._cohort.get(event.silo, 1)
         weight = self._weights.get(event.silo, 1)
@@ -169,13 +177,16 @@ class Coordinator:
             accepted, self._unsummed = self._unsummed, []
             self._host.submit(partial(self._guarded, partial(self.model.add, accepted)))
 
-    def take_evaluation(self, event: ev.EvaluationArrived) -> do.Reject | None:
+    def take_evaluation(self, event: ev.EvaluationArrived, columns: Sequence[str] = ()) -> do.Reject | None:
         """Returns None if the evaluation counts."""
         spec = self._job.spec
         least = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
         if not least <= event.examples <= spec.limits.max_examples:
             self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "BAD_EXAMPLES"))
             return do.Reject(event.silo, "REJECTED", "BAD_EXAMPLES")
+        if columns and self.engine.awaits_evaluation(event.silo) and self._refuses_columns(event.silo, columns):
+            self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "OTHER_COLUMNS"))
+            return do.Reject(event.silo, "REJECTED", "OTHER_COLUMNS")
         refusal = None
         for action in self.engine.handle(event, self._host.clock()):
             if isinstance(action, do.Reject):
@@ -205,6 +216,8 @@ class Coordinator:
             case do.Abandon():
                 self.flush()  # which overwrites the last update
                 host.submit(self.model.discard)
+                if action.round == 1 and self._job.spec.pool:  # the first device may have had the odd order
+                    self.columns.forget()
                 if action.reason != reasons.SCRIPTS_ENDED:  # that attempt has only found the end of the job
                     host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
             case do.OpenEvaluation():

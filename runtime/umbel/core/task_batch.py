@@ -157,11 +157,12 @@ class TrainedBatch:
 
 
 class Measurement(NamedTuple):
-    """The result of one client's evaluation."""
+    """The result of one client's evaluation. ``columns``: as in `TrainedBatch`."""
 
     examples: int
     metrics: Mapping[str, float]
     remarks: Sequence[str] = ()
+    columns: Sequence[str] = ()
 
 
 def copies(model: Bytes, count: int, layout: Layout) -> Bytes:

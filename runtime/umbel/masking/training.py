@@ -54,21 +54,21 @@ def masked_update(
         name: number for name, number in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)
     }
     _keep(silo, pb.SumContext.TRAINING_METRICS, task, model, context.cohort[silo.silo], metrics)
-    named = {name: getattr(header, name) for name in ("job_uid", "round", "attempt", "epoch", "receipt", "resumed")}
+    kept = ("job_uid", "round", "attempt", "epoch", "receipt", "resumed", "columns")
+    named = {name: getattr(header, name) for name in kept}
     return pb.UpdateHeader(**named, length=8 * words.length, codec=MASKED), blocks
 
 
 def masked_evaluation(silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, model: bytes) -> pb.Evaluation:
-    """Returns a report that says only that this silo has evaluated. Raises Objection."""
+    """Returns a report that says only that this silo has evaluated, and on which columns. Raises Objection."""
     _check(silo, task)
     if report.num_examples > silo.terms.max_examples:
         raise UnfitUpdate("BAD_EXAMPLES")
     _keep(
         silo, pb.SumContext.EVALUATION_METRICS, task, model, report.num_examples, metrics_of(report, silo.terms.metrics)
     )
-    return pb.Evaluation(
-        job_uid=report.job_uid, round=report.round, attempt=report.attempt, epoch=report.epoch, num_examples=1
-    )
+    named = {name: getattr(report, name) for name in ("job_uid", "round", "attempt", "epoch", "columns")}
+    return pb.Evaluation(**named, num_examples=1)
 
 
 def _check(silo: MaskingSilo, task: pb.Task) -> None:

@@ -135,6 +135,10 @@ class Engine:
         """Returns None if an upload that is about to start can count, or else the (code, reason) to answer with."""
         return handlers.verdict_on_upload(self._state, silo, epoch, round, attempt)
 
+    def awaits_evaluation(self, silo: str) -> bool:
+        evaluation = self._state.evaluation
+        return self._state.phase is Phase.EVALUATING and evaluation is not None and silo in evaluation.awaited
+
     def scale_of(self, event: ev.UpdateArrived) -> float:
         """Returns the factor for the trained components of this update, if the engine accepts it."""
         attempt = self._state.attempt

@@ -290,7 +290,7 @@ class Simulator:
                     self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, too_small)))
                     continue
                 event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
-                if refusal := self._coordinator.take_evaluation(event):
+                if refusal := self._coordinator.take_evaluation(event, found.columns):
                     self._refused(silo, "evaluation", refusal.reason)
                 elif silo not in test_silos:
                     self.measured.append(found.metrics)

@@ -58,6 +58,7 @@ class RejectReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     OTHER_JOB: _ClassVar[RejectReason]
     MALFORMED: _ClassVar[RejectReason]
     STRATEGY_REFUSED: _ClassVar[RejectReason]
+    OTHER_COLUMNS: _ClassVar[RejectReason]
 DECLINE_UNSPECIFIED: DeclineReason
 DECLINE_ERROR: DeclineReason
 DECLINE_NOT_ELIGIBLE: DeclineReason
@@ -95,6 +96,7 @@ BAD_EXAMPLES: RejectReason
 OTHER_JOB: RejectReason
 MALFORMED: RejectReason
 STRATEGY_REFUSED: RejectReason
+OTHER_COLUMNS: RejectReason
 
 class ClientMessage(_message.Message):
     __slots__ = ("hello", "declare", "heartbeat", "decline", "stored", "sum", "answer")
@@ -575,7 +577,7 @@ class Commit(_message.Message):
     def __init__(self, digest: _Optional[bytes] = ..., padding: _Optional[bytes] = ...) -> None: ...
 
 class Evaluation(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled", "columns")
     class MetricsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -597,6 +599,7 @@ class Evaluation(_message.Message):
     NUM_EXAMPLES_FIELD_NUMBER: _ClassVar[int]
     METRICS_FIELD_NUMBER: _ClassVar[int]
     POOLED_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
     round: int
     attempt: int
@@ -604,7 +607,8 @@ class Evaluation(_message.Message):
     num_examples: int
     metrics: _containers.ScalarMap[str, float]
     pooled: _containers.MessageMap[str, Cells]
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ...) -> None: ...
+    columns: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Cells(_message.Message):
     __slots__ = ("kind", "keys", "values")

@@ -17,7 +17,7 @@ from umbel.client.ranks.leader import Leader
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, DiskFault, Process
-from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, TrainingReply, to_result
+from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
 from umbel.common.failure import Failure
 from umbel.privacy.noise import Noise
 from umbel.sizing.silo import check_silo, silo_needs
@@ -35,7 +35,7 @@ class UserCode:
 
     ``examples`` is the last count of examples. ``max_abs`` is the largest value that the job accepts, or 0 if the
     server did not tell it. ``receipt`` is the receipt of the last update. ``buffer_values`` says whether the server
-    takes buffers as values, and not as differences. ``sends_columns`` says whether an update may name the model's
+    takes buffers as values, and not as differences. ``sends_columns`` says whether a result may name the model's
     inputs. ``shares_exceptions`` is as in `ClientSetup`.
 
     All methods except `perform` raise CodeFault if the user's code cannot take part.
@@ -132,8 +132,8 @@ class UserCode:
             reply.failure.CopyFrom(failures.to_message(failure.shared(self._shares_exceptions)))
         if isinstance(reply, pb.UpdateHeader):
             self.receipt, reply.buffer_values = reply.receipt, request.buffer_values
-            if self.sends_columns and isinstance(result, TrainingReply):
-                reply.columns.extend(result.columns)
+        if self.sends_columns and not isinstance(reply, pb.Decline) and not isinstance(result, DeclinedReply):
+            reply.columns.extend(result.columns)
         return reply
 
     async def attempt(self, task: TaskRequest) -> Result:

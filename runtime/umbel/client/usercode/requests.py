@@ -111,15 +111,16 @@ class EvaluationReply:
     num_examples: int
     metrics: Mapping[str, float]
     pooled: Mapping[str, Message] = field(default_factory=dict)
+    columns: Sequence[str] = ()
 
     @classmethod
-    def of(cls, examples: int, metrics: Mapping[str, float]) -> EvaluationReply:
+    def of(cls, examples: int, metrics: Mapping[str, float], columns: Sequence[str] = ()) -> EvaluationReply:
         pooled = {
             name: {"kind": value.kind, "keys": list(value.cells), "values": list(value.cells.values())}
             for name, value in metrics.items()
             if isinstance(value, Pooled)
         }
-        return cls(examples, {name: value for name, value in metrics.items() if name not in pooled}, pooled)
+        return cls(examples, {name: value for name, value in metrics.items() if name not in pooled}, pooled, columns)
 
 
 @dataclass(frozen=True, slots=True)

@@ -219,7 +219,7 @@ class SklearnClient(Adapter):
         check_solver(last, ctx)
         missing_classes.tolerate(last)
         if not ctx.data.features:
-            columns.watch(model)
+            columns.watch(model, columns.FITTING)
         if state.decays(last):
             last.t_ = float(self._state.get(SGD_STEPS, 1))
         metrics: dict[str, float] = {}
@@ -279,7 +279,11 @@ class SklearnClient(Adapter):
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         model = self._loaded(parameters, ctx)
         scalers.load(model, parameters)
-        return self._evaluate(model, batches, ctx)
+        if not ctx.data.features:
+            columns.watch(model, columns.PREDICTING)
+        measured = self._evaluate(model, batches, ctx)
+        ctx._progress.columns = () if ctx.data.features else columns.seen(model)
+        return measured
 
     def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
         model = self._estimators.allocated(ctx)

@@ -25,6 +25,8 @@ BY_POSITION = Remark(
     "the data has named columns, but the job declares none, so the silos' columns are matched by position, and not "
     "every difference between them is found; list them in spec.data.features",
 )
+FITTING = ("fit", "partial_fit", "fit_transform", "transform")
+PREDICTING = ("predict", "predict_proba", "predict_log_proba", "decision_function", "transform")
 SEEN = "_umbel_columns"  # the attribute of a first step that has got a DataFrame
 MOST_BYTES = 32 * 1024  # of all names as JSON; half of what an update's header may have
 
@@ -60,13 +62,14 @@ def check(model: Any, features: Sequence[str]) -> None:
         )
 
 
-def watch(model: Any) -> None:
+def watch(model: Any, methods: Sequence[str]) -> None:
     """Makes the first step note the columns that it gets. `partial_fit` and `transform` would keep no names."""
     first = _positional_step(model)
-    for method in ("fit", "partial_fit", "fit_transform", "transform"):
+    for method in methods:
         if hasattr(first, method):
             noting: Any = partial(_note, first, method, vars(first).get(method))  # a bound method might not unpickle
             noting.__signature__ = inspect.signature(getattr(first, method))  # scikit-learn looks for `sample_weight`
+            noting.__name__ = method  # by which its scorers tell probabilities from classes
             setattr(first, method, noting)
 
 

@@ -107,4 +107,4 @@ class FederationService:
         event = ev.EvaluationArrived(
             silo, report.epoch, report.round, report.attempt, report.num_examples, metrics_of(report, self._metrics)
         )
-        return self._driver.take_evaluation(event)
+        return self._driver.take_evaluation(event, tuple(report.columns))

@@ -169,7 +169,7 @@ class UpdateReceiver:
             self._traffic.residences.append(self._clock() - update.since)
 
         event = ev.UpdateArrived(upload.silo, *upload.token, 0, 0, False, 0.0, {}, resumed=header.resumed)
-        arrival = Arrival(event, update.buffer)
+        arrival = Arrival(event, update.buffer, columns=tuple(header.columns))
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
