@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import itertools
 import random
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
-from reference import problem
+from reference import problem, study
 
 ADAPTIVE = {"serverLearningRate": 0.1, "beta1": 0.8, "tau": 0.05}
 PARAMETERS: dict[str, dict[str, float]] = {
@@ -33,6 +34,18 @@ PARAMETERS: dict[str, dict[str, float]] = {
 SINGLE_UPDATES = ("Median", "TrimmedMean", "Krum", "MultiKrum", "FedAsync")
 MORE_THAN_AN_UPDATE = ("q-FedAvg", "FedNova", "SCAFFOLD", "Ditto", "APFL", "FedDyn")
 CRASHES = ("in training", "before the checkpoint", "after the checkpoint", "in the evaluation", "before the release")
+PREPARATIONS: dict[str, dict[str, Any]] = {
+    "usual": {"scaling": True, "classCounts": "outcome", "file": "rows.csv"},
+    "vocabulary": {"vocabulary": {"candidates": list(study.WORDS), "size": study.CHOSEN}, "file": "notes.txt"},
+    "program": {"program": "reference.reading:program", "client": "reference.reading:questions"},
+    "analysis": {"analysis": True},
+}
+STUDY: dict[str, tuple[Any, ...]] = {
+    "data": (False, True),
+    "prepare": ("", *PREPARATIONS),
+    "test_silos": ("", problem.TEST_SILOS[0], problem.TEST_SILOS),
+    "by_silo": (False, True),
+}
 AXES: dict[str, tuple[Any, ...]] = {
     "algorithm": tuple(PARAMETERS),
     "event": (
@@ -53,6 +66,7 @@ AXES: dict[str, tuple[Any, ...]] = {
     "weights": (False, True),
     "spool": (False, True),
     "site_weights": (False, True),
+    **STUDY,
 }
 # The pairs that the manual rules out, with what the refusal has to name beside the algorithm, the masks or the noise.
 REFUSED = {
@@ -102,12 +116,21 @@ REFUSED = {
             *(("masks", level) for level in ("Quorum", "Everyone")),
         )
     },
+    (("data", False), ("prepare", "usual")): "spec.data.features",
+    (("test_silos", problem.TEST_SILOS[0]), ("by_silo", False)): "spec.results.bySilo",
+    **{(("private", True), ("test_silos", it)): "spec.model.localParameters" for it in AXES["test_silos"][1:]},
+    **{
+        (("noise", unit), (axis, value)): field
+        for unit in ("Member", "Example")
+        for axis, field in (("prepare", "prepare"), ("test_silos", "role: Evaluate"), ("by_silo", "results.bySilo"))
+        for value in AXES[axis][1:]
+    },
 }
 
 
 @dataclass(frozen=True)
 class Case:
-    """``continued``: another job has done the first round."""
+    """``continued``: another job has done the first round. ``data``: the job declares its features and classes."""
 
     algorithm: str = "FedAvg"
     event: str = "nothing"
@@ -125,7 +148,12 @@ class Case:
     weights: bool = False
     spool: bool = False
     site_weights: bool = False
+    data: bool = False
+    prepare: str = ""
+    test_silos: str = ""
+    by_silo: bool = False
 
+    script = False  # train.py takes the client's place; see test_script.py
     mixed = False  # the model has several tensors, of two dtypes
     rescale_cap = 4.0
 
@@ -135,6 +163,10 @@ class Case:
     @property
     def parameters(self) -> dict[str, float]:
         return {"serverLearningRate": 0.3 if self.gradients else 0.9, **PARAMETERS[self.algorithm]}
+
+    @property
+    def silos(self) -> str:
+        return problem.SILOS + self.test_silos
 
     @property
     def updates(self) -> int:
@@ -169,7 +201,7 @@ class Case:
                 **({"keep": {"metric": self.metric}} if self.keep else {}),
             },
             "privacy": {"allowIndividualRelease": True, "allowSmallCohort": True, "minCohort": self.min_cohort},
-            "silos": [{"name": name, "dataset": "d"} for name in problem.SILOS],
+            **self.study(),
         }
         if self.masks:
             spec["privacy"]["secureAggregation"] = self.masks
@@ -193,6 +225,19 @@ class Case:
                 spec["strategy"]["weighting"], spec["rounds"]["partialUpdates"] = "Uniform", "AsIs"
         return {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
 
+    def study(self) -> dict[str, Any]:
+        roles = {name: {"role": "Evaluate"} for name in self.test_silos}
+        spec: dict[str, Any] = {"silos": [{"name": it, "dataset": it, **roles.get(it, {})} for it in self.silos]}
+        if self.data:
+            spec["data"] = {"features": list(study.FEATURES), "classes": list(study.CLASSES)}
+        if self.prepare:
+            spec["prepare"] = {"fromModel": True} if self.continued else PREPARATIONS[self.prepare]
+        if self.prepare == "analysis" and not self.continued:
+            spec["analysis"] = {"columns": {"age": {}}, "steps": [{"describe": {}}]}
+        if self.by_silo:
+            spec["results"] = {"bySilo": True}
+        return spec
+
 
 def all_pairs(axes: dict[str, tuple[Any, ...]] = AXES) -> list[Any]:
     values = [[(axis, value) for value in of_axis] for axis, of_axis in axes.items()]
@@ -203,16 +248,30 @@ def pairs_of(case: Case) -> set[Any]:
     return set(itertools.combinations(vars(case).items(), 2))
 
 
-def draw(seed: int = 0, kind: type[Case] = Case, axes: dict[str, tuple[Any, ...]] = AXES) -> list[Case]:
-    """Each pair that is still missing gets a job whose other values are random. Three settings are refused only
-    together: weights, masks and half precision. And under masks, a silo with its site's weight joins only a job that
-    sets the weights."""
-    choose, seen, cases = random.Random(seed).choice, set(REFUSED), []
+def runs(case: Case) -> bool:
+    """Beside the `REFUSED` pairs, weights are refused with masks and half precision. And under masks, a silo with its
+    site's weight joins only a job that sets the weights, and test silos need results by silo."""
+    joins = not (case.site_weights and case.masks) or case.weights or case.uniform
+    consents = not (case.test_silos and case.masks) or case.by_silo
+    return joins and consents and pairs_of(case).isdisjoint(REFUSED) and not (case.weights and case.uniform)
+
+
+def draw(axes: dict[str, tuple[Any, ...]], kind: type[Case] = Case, earlier: Sequence[Case] = ()) -> list[Case]:
+    """Each pair that is still missing gets a job whose other values are random."""
+    choose, seen, cases = random.Random(0).choice, set(REFUSED).union(*map(pairs_of, earlier)), list(earlier)
     for pair in all_pairs(axes):
         while pair not in seen:
-            case = kind(**{axis: choose(values) for axis, values in axes.items()} | dict(pair))
-            joins = not (case.site_weights and case.masks) or case.weights or case.uniform
-            if joins and pairs_of(case).isdisjoint(REFUSED) and not (case.weights and case.uniform):
+            if runs(case := kind(**{axis: choose(values) for axis, values in axes.items()} | dict(pair))):
                 cases.append(case)
                 seen |= pairs_of(case)
     return cases
+
+
+def draw_all() -> list[Case]:
+    """Tables and test silos make a job slower, so only those jobs get them in which they bring a new pair."""
+    choose, seen, cases = random.Random(0).choice, set(), []
+    for plain in draw({axis: values for axis, values in AXES.items() if axis not in STUDY}):
+        studies = [replace(plain, **{axis: choose(values) for axis, values in STUDY.items()}) for _ in range(8)]
+        cases.append(max(filter(runs, [plain, *studies]), key=lambda case: len(pairs_of(case) - seen)))
+        seen |= pairs_of(cases[-1])
+    return draw(AXES, earlier=cases)

@@ -15,7 +15,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import numpy as np
-from reference import problem
+from reference import problem, study
 from reference.cases import Case
 from reference.federation import Answer, Round
 from reference.quadratic import Quadratic
@@ -24,6 +24,7 @@ from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial, messages
 from umbel.client.checked_client import CheckedClient, SiloInfo
+from umbel.client.loader import load_app
 from umbel.client.state import ClientFiles
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
@@ -31,15 +32,20 @@ from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import complete
+from umbel.core.questions.in_process import run_in_process
 from umbel.core.spooled_model import SpooledModel
 from umbel.job import parse, resolve
+from umbel.manifest import preparation
 from umbel.masking.server_side import aggregation_of
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
+from umbel.programs.loading import load_program
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.sdk.context import Dataset
+from umbel.sdk.questions import QuestionContext
 from umbel.server import messages as says
+from umbel.server.programs.preparation import keep_result, result_of_model
 from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.spool.folder import SpoolFolder
 from umbel.server.spool.receiving import IncomingFile
@@ -51,6 +57,7 @@ from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
 CUT = 2  # the steps of a straggler
+PREPARED: dict[str, str] = {}  # results by all that the program and its silos are told; the tables never change
 
 
 class Crash(BaseException):
@@ -58,8 +65,8 @@ class Crash(BaseException):
 
 
 class SiloProcess:
-    def __init__(self, name: str, folder: Path, welcome: pb.Welcome, noise: Noise | None) -> None:
-        folder.mkdir(exist_ok=True)
+    def __init__(self, app, info: SiloInfo, welcome: pb.Welcome, noise: Noise | None) -> None:
+        info.state.mkdir(exist_ok=True)
         job = replace(messages.job(welcome), noise=noise)
         query = job.query
         self.buffers = Buffers(
@@ -67,8 +74,8 @@ class SiloProcess:
             job.model.empty(),
             query.reply.empty()[: job.reply_bytes] if job.reply_bytes else None,
         )
-        self.app, self.files = Quadratic(), ClientFiles(folder, job.uid)
-        self.client = CheckedClient(self.app, SiloInfo(name, Dataset("d"), folder), job, self.buffers, self.files)
+        self.app, self.files = app, ClientFiles(info.state, job.uid)
+        self.client = CheckedClient(self.app, info, job, self.buffers, self.files)
         self.transfer = Transfer(job, query.up, self.buffers)
 
 
@@ -86,8 +93,16 @@ class Deployment:
         self.attempts: set[tuple[bool, int, int, int]] = set()
         self.happened = case.event == "nothing"
         self.now, self.epoch, self.end, self.sessions = 0.0, 0, None, itertools.count(1)
+        reading = case.silos if case.data or case.prepare or case.script else ""
+        self.paths = {it: study.write(it, folder / "data" / it, case.prepare == "analysis") for it in reading}
+        self.datasets = {name: Dataset(name, self.paths.get(name)) for name in case.silos}
+        if case.continued:
+            self.earlier = type(self)(replace(case, event="nothing", continued=False), folder / "earlier", 1)
+            self.earlier.run()
+        if case.prepare:
+            self.prepare()
         spec = self.job.spec
-        made = initial.make(Quadratic(), 0, spec.app.config, spec.model.local_parameters)
+        made = initial.make(self.new_app(), 0, spec.settings().common, spec.model.local_parameters)
         shared = {name: array for name, array in sorted(made.arrays.items()) if name != "head"}
         self.layout = Layout.of(shared, made.buffers)
         self.layout.pack(shared, model := self.layout.empty())
@@ -99,9 +114,25 @@ class Deployment:
         self.silos: dict[str, SiloProcess] = {}
         self.start_server()
 
+    def new_app(self):
+        return Quadratic()
+
+    def prepare(self) -> None:
+        with self.environment_of("server"):
+            result = self.ask() if preparation.asks(self.job.spec) else result_of_model(self.job)
+        (self.folder / "server").mkdir()
+        self.job = preparation.with_result(self.job, keep_result(self.folder / "server", result))
+
+    def ask(self) -> str:
+        spec = preparation.program_job(self.job).spec
+        same = (spec.seed, spec.analysis_json(), {}, spec.privacy.min_examples, spec.privacy.min_cohort)
+        silos = [QuestionContext(it.name, self.datasets[it.name], spec.settings().of(it.name), *same) for it in spec.silos]
+        if (asked := repr((spec.app, same, [it.config for it in silos]))) not in PREPARED:
+            program, questions = load_program(spec.app.program, [], spec.seed), load_app(spec.app.client, [])
+            PREPARED[asked] = run_in_process(program, questions, silos, config=spec.app.config).text
+        return PREPARED[asked]
+
     def continue_into(self, store: CheckpointStore) -> None:
-        self.earlier = type(self)(replace(self.case, event="nothing", continued=False), self.folder / "earlier", 1)
-        self.earlier.run()
         self.rounds, self.broadcasts = self.earlier.rounds, self.earlier.broadcasts
         with self.environment_of("server"):
             earlier_job.take_over(self.job, self.layout, *earlier_job.last_checkpoint(self.job), store)
@@ -164,9 +195,9 @@ class Deployment:
         self.steps, self.tasks, self.accepted = deque(), {}, []
         self.core = Coordinator(self.job, self.model, self, self, epoch=self.epoch, members=None, saved=loaded.state)
         self.started()
-        for name in problem.SILOS:
+        for name in self.case.silos:
             self.connect(name, restart=name not in self.silos)
-        self.core.handle(ev.MembersChanged(frozenset(problem.SILOS)))
+        self.core.handle(ev.MembersChanged(frozenset(self.case.silos)))
 
     def started(self) -> None:
         """There is a new coordinator."""
@@ -176,16 +207,20 @@ class Deployment:
     def connect(self, name: str, *, restart: bool = False) -> None:
         if restart:
             strategy, layouts = self.model.strategy, (self.layout, self.model.query.up)
-            config = self.job.spec.app.config
+            config = self.job.spec.settings().of(name)
             welcome = says.welcome(1, self.job, self.uid, 1, config, layouts, strategy.scalars).welcome
             if isinstance(strategy, Algorithm):
                 welcome.algorithm.CopyFrom(says.algorithm(self.job.spec.strategy.name, strategy))
             with self.environment_of(name):
                 noise = self.noise if self.case.noise == "Example" else None
-                self.silos[name] = SiloProcess(name, self.folder / name, welcome, noise)
+                info = SiloInfo(name, self.datasets[name], self.folder / name, self.job.spec.app.client)
+                self.silos[name] = SiloProcess(self.new_app(), info, welcome, noise)
         self.core.receipts.claim(name, self.silos[name].files.receipt)
         self.core.declare_weight(name, problem.SITE_WEIGHTS.get(name, 0) * self.case.site_weights)
-        self.core.handle(ev.Joined(name, next(self.sessions), problem.EXAMPLES[name]))
+        self.core.handle(ev.Joined(name, next(self.sessions), self.examples(name)))
+
+    def examples(self, name: str) -> int:
+        return (problem.HELD_OUT if name in self.case.test_silos else problem.EXAMPLES)[name]
 
     def perform(self, action: do.SendTask, task: pb.Task, cut: int | None = None):
         silo, query = self.silos[action.silo], self.model.query
@@ -194,9 +229,12 @@ class Deployment:
         if task.model_codec not in ("", codecs.INT4):
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
         received = problem.vector(self.layout.views(query.model_in(silo.buffers.broadcast)))
-        assignment, silo.app.steps_done = messages.task_request(task, buffer_values=True), 0
-        result = silo.client.perform(assignment, silo.files.state_for(assignment), lambda: silo.app.steps_done == cut)
+        result = self.work(silo, messages.task_request(task, buffer_values=True), cut)
         return result, Answer(action.silo, task.model_version, cut, received)
+
+    def work(self, silo: SiloProcess, assignment, cut: int | None):
+        silo.app.steps_done = 0
+        return silo.client.perform(assignment, silo.files.state_for(assignment), lambda: silo.app.steps_done == cut)
 
     def train(self, action: do.SendTask, task: pb.Task) -> None:
         name, round_ = action.silo, len(self.rounds) + 1

@@ -14,7 +14,7 @@ from fractions import Fraction
 
 import ml_dtypes
 import numpy as np
-from reference import problem
+from reference import problem, study
 
 UNIFORM = {"q-FedAvg", "Median", "TrimmedMean", "Krum", "MultiKrum", "FedAsync", "SCAFFOLD", "FedDyn"}
 AS_IS = {"FedProx", "FedNova", "SCAFFOLD", "FedDyn"}
@@ -84,8 +84,9 @@ class Silo:
 
 class Federation:
     """``models``: by version. ``metrics``: the losses of training and evaluation in each round, or None where too few
-    silos are behind one. ``best``: the round of the best model, and ``best_silos`` the silos' states then. ``normal``:
-    returns the draws for a place."""
+    silos are behind one. ``best``: the round of the best model, and ``best_silos`` the silos' states then. ``by_silo``:
+    each silo's held-out loss in each round. ``external``: the test silos' pooled one, or None. ``normal``: returns the
+    draws for a place."""
 
     def __init__(self, case, rounds, normal=None):
         self.normal, (self.z_training, self.z_evaluation) = normal, multipliers(case.total)
@@ -93,11 +94,13 @@ class Federation:
         self.eta = self.p["serverLearningRate"]
         self.dtypes = problem.dtypes(case.dtype, case.mixed)
         self.planned = []  # the steps that each earlier update had planned
-        self.master = self.stored(problem.start())
+        self.master = self.stored(problem.start() + study.prepared(case.prepare))
+        self.shifts = {name: study.shift_of(name, case.data, case.prepare) for name in case.silos}
         self.models = [Model(self.master, problem.VARIANCE)]
         self.silos = {name: Silo(alpha=self.p.get("alpha", 0.0)) for name in problem.SILOS}
         self.first, self.second = 0.0, self.p.get("tau", 0.0) ** 2
         self.metrics, self.best, self.best_silos = [], None, {}
+        self.by_silo, self.external = [], []
         self._lowest, self._judges = np.inf, set()
         for round_ in rounds:
             self.metrics.append((self.train(round_.updates, round_.weights), self.evaluate(round_.evaluations)))
@@ -135,12 +138,15 @@ class Federation:
 
     # ---- in a silo
 
+    def bias(self, name):
+        return self.silos.get(name, Silo()).head + self.shifts[name]
+
     def steps_of(self, name):
         return 1 if self.case.gradients else problem.STEPS[name]
 
     def descend(self, name, start, steps, correction=0.0, mu=0.0, anchor=0.0):
         """Returns the update as it is sent, and by how much it means the weights to change."""
-        head, weights = self.silos[name].head, start
+        head, weights = self.bias(name), start
         correction = self.stored(correction)
         if self.case.gradients:
             gradient = self.stored(
@@ -158,7 +164,7 @@ class Federation:
         x = self.received(model, answer)
         start = x if self.case.gradients else self.stored(x + silo.residual)
         steps = answer.cut or self.steps_of(name)
-        losses = problem.loss(name, x, silo.head), problem.loss(name, start, silo.head)
+        losses = problem.loss(name, x, self.bias(name)), problem.loss(name, start, self.bias(name))
         mu = self.p["alpha"] if self.name == "FedDyn" else self.p.get("mu", 0.0)
         update, _ = self.descend(name, start, steps, model.control - silo.control, mu, start)
         if self.name == "SCAFFOLD":  # option II; for one gradient it is option I
@@ -195,7 +201,7 @@ class Federation:
 
     def personal(self, name, x, model):
         """Returns the weights and the variance that a silo uses."""
-        silo = self.silos[name]
+        silo = self.silos.get(name, Silo())
         if silo.own is None:
             return x, model.variance
         share = silo.alpha if self.name == "APFL" else 1.0
@@ -298,20 +304,24 @@ class Federation:
         return self.eta * mean
 
     def evaluate(self, answers):
-        if len(answers) < self.case.min_cohort:
-            return None
-        round_, model, losses = len(self.models) - 1, self.models[-1], []
+        round_, model, losses = len(self.models) - 1, self.models[-1], {}
         for it in answers:
             x = self.received(model, it)
             weights, variance = self.personal(it.silo, x, model)
-            losses.append(problem.held_out_loss(it.silo, weights, self.silos[it.silo].head, variance, round_))
-        value = self.released([it.silo for it in answers], np.array(losses), round_)
-        judges, loss = {it.silo for it in answers}, -value if self.case.noise else value
+            losses[it.silo] = problem.held_out_loss(it.silo, weights, self.bias(it.silo), variance, round_)
+        self.by_silo.append(losses)
+        self.external.append(self.released([name for name in losses if name in problem.TEST_SILOS], losses, round_))
+        if (value := self.released([name for name in losses if name in problem.SILOS], losses, round_)) is None:
+            return None
+        judges, loss = losses.keys() & problem.SILOS, -value if self.case.noise else value
         if self.case.keep and (len(judges) > len(self._judges) or (judges == self._judges and loss < self._lowest)):
             self.best, self.best_silos, self._lowest, self._judges = round_, copy.deepcopy(self.silos), loss, judges
         return value
 
-    def released(self, silos, losses, round_):
+    def released(self, silos, by_silo, round_):
+        if len(silos) < self.case.min_cohort:
+            return None
+        losses = np.array([by_silo[name] for name in silos])
         examples = np.array([problem.HELD_OUT[name] for name in silos])
         if not self.case.noise:
             return np.average(losses, weights=examples)

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
-from reference import problem
 from reference.cases import Case
 from reference.deployment import Deployment
 from reference.federation import Answer
@@ -100,7 +99,7 @@ class MaskedDeployment(Deployment):
             protection = self.protections[name] = Protection(folder / "privacy.json", name, folder, credentials)
             with self.environment_of(name):
                 protection.join(self.uid)
-            protection.declares(problem.EXAMPLES[name])
+            protection.declares(self.examples(name))
             for answer in self.accepted:
                 answer.reports &= answer.silo != name  # metrics are summed later, and were only in its memory
         self.mail = deque(it for it in self.mail if it[0] != name)

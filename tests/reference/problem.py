@@ -7,11 +7,12 @@ from functools import cache
 import numpy as np
 
 SILOS = "abcdef"
-EXAMPLES = dict(zip(SILOS, (20, 35, 50, 15, 90, 40), strict=True))
-HELD_OUT = dict(zip(SILOS, (30, 12, 14, 60, 25, 19), strict=True))
+TEST_SILOS = "ghi"  # in some jobs; they have training examples too, which must not count
+EXAMPLES = dict(zip(SILOS + TEST_SILOS, (20, 35, 50, 15, 90, 40, 95, 70, 45), strict=True))
+HELD_OUT = dict(zip(SILOS + TEST_SILOS, (30, 12, 14, 60, 25, 19, 33, 11, 70), strict=True))
 WEIGHTS = dict(zip(SILOS, (700, 1, 300, 900, 100, 400), strict=True))  # so unequal that the sum needs its finer steps
 SITE_WEIGHTS = {SILOS[0]: 7, SILOS[3]: 250}  # the other silos count by their examples
-STEPS = dict(zip(SILOS, (3, 5, 4, 3, 4, 5), strict=True))
+STEPS = dict(zip(SILOS + TEST_SILOS, (3, 5, 4, 3, 4, 5, 3, 3, 3), strict=True))
 WITHOUT_Z = "d"  # in the torch twin, the silo that does not use one of the tensors
 RATE = 0.125
 SIZE = 1024  # one block of the codecs

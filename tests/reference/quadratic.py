@@ -7,9 +7,13 @@ that adapter with Opacus.
 from __future__ import annotations
 
 import numpy as np
-from reference import problem
+from reference import problem, reading
 
 import umbel
+
+
+def bias(parameters, ctx):
+    return parameters.get("head", 0.0) + reading.shift(ctx.data, ctx.dataset.path)
 
 
 class Quadratic(umbel.Client):
@@ -19,16 +23,17 @@ class Quadratic(umbel.Client):
     def initial(self, ctx):
         mixed = ctx.config.get("mixed", False)
         dtypes = problem.dtypes(ctx.config["dtype"], mixed)
-        model = {name: it.astype(dtypes[name]) for name, it in problem.tensors(problem.start(), mixed).items()}
+        start = problem.start() + reading.prepared(ctx.data)
+        model = {name: it.astype(dtypes[name]) for name, it in problem.tensors(start, mixed).items()}
         if ctx.config["buffers"]:
             model |= {"variance": umbel.buffer(problem.VARIANCE.astype("f4")), "count": umbel.buffer(np.int32(0))}
         return model | ({"head": np.zeros(())} if ctx.config["private"] else {})
 
     def num_examples(self, ctx):
-        return problem.EXAMPLES[ctx.silo]
+        return (problem.EXAMPLES if ctx.role == "Train" else problem.HELD_OUT)[ctx.silo]
 
     def training_loss(self, parameters, ctx):
-        return problem.loss(ctx.silo, problem.vector(parameters), parameters.get("head", 0.0))
+        return problem.loss(ctx.silo, problem.vector(parameters), bias(parameters, ctx))
 
     def check_dp_sgd(self, ctx):
         return "no DP-SGD"
@@ -36,7 +41,7 @@ class Quadratic(umbel.Client):
     def fit(self, parameters, ctx):
         if ctx._dp_sgd is not None:
             ctx._dp_sgd.noise_multiplier = 1.0
-        weights, head, mixed = problem.vector(parameters), parameters.get("head", 0.0), "z" in parameters
+        weights, head, mixed = problem.vector(parameters), bias(parameters, ctx), "z" in parameters
         metrics = {"loss": problem.loss(ctx.silo, weights, head)}
         if ctx.config["gradients"]:
             ctx.progress(1, 1)
@@ -53,12 +58,12 @@ class Quadratic(umbel.Client):
             result["variance"] = problem.next_variance(ctx.silo, parameters["variance"].astype(float))
             result["count"] = parameters["count"] + problem.STEPS[ctx.silo]
         if "head" in parameters:
-            result["head"] = problem.next_head(ctx.silo, head, ctx.state.get("trainings", 0))
+            result["head"] = problem.next_head(ctx.silo, parameters["head"], ctx.state.get("trainings", 0))
             ctx.state["trainings"] = ctx.state.get("trainings", 0) + 1
         return umbel.Update(result, metrics, gradients=ctx.config["gradients"])
 
     def evaluate(self, parameters, ctx):
-        weights, head = problem.vector(parameters), parameters.get("head", 0.0)
+        weights, head = problem.vector(parameters), bias(parameters, ctx)
         variance = parameters.get("variance", problem.VARIANCE).astype(float)
         loss = problem.held_out_loss(ctx.silo, weights, head, variance, ctx.round)
         metrics = {"accuracy": problem.accuracy(loss)} if ctx.config["metric"] == "accuracy" else {"loss": loss}

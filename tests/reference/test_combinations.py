@@ -12,8 +12,8 @@ import ml_dtypes
 import numpy as np
 import pytest
 import yaml
-from reference import problem
-from reference.cases import PARAMETERS, REFUSED, Case, all_pairs, draw, pairs_of
+from reference import problem, reading, study
+from reference.cases import AXES, PARAMETERS, REFUSED, Case, all_pairs, draw_all, pairs_of
 from reference.deployment import Deployment
 from reference.federation import Federation, least_epsilon
 from reference.masked import MaskedDeployment
@@ -26,11 +26,11 @@ from umbel.client.state import ClientFiles
 from umbel.core import residual
 from umbel.core.global_model import GlobalModel
 from umbel.job import JobError
-from umbel.manifest import rules
+from umbel.manifest import preparation, rules
 from umbel.privacy import server as server_privacy
 
 HERE = Path(__file__).parent
-CASES = draw()
+CASES = draw_all()
 
 
 @pytest.fixture(autouse=True)
@@ -51,8 +51,8 @@ def assert_model(found: dict[str, np.ndarray], wanted: np.ndarray) -> None:
     assert_weights(problem.vector(found), wanted, coarsest)
 
 
-def check(case: Case, folder: Path) -> Deployment:
-    played = (MaskedDeployment if case.masks else Deployment)(case, folder)
+def check(case: Case, folder: Path, kinds=(Deployment, MaskedDeployment)) -> Deployment:
+    played = kinds[bool(case.masks)](case, folder)
     played.run()
     assert (played.end.outcome, len(played.rounds), played.happened) == ("Complete", case.total, True)
     wanted = Federation(case, played.rounds, played.noise and played.noise.normal)
@@ -66,6 +66,7 @@ def check(case: Case, folder: Path) -> Deployment:
     for record, losses in zip(records, wanted.metrics, strict=True):
         released = record["train"].get("loss"), record["evaluate"].get(case.metric)
         np.testing.assert_allclose(np.array(released, float), np.array(losses, float), rtol=2e-4)  # None is NaN
+    check_sites(case, records, wanted)
     if case.noise:
         attempts = np.bincount([evaluation for evaluation, *_ in played.attempts])
         assert least_epsilon(case.total, attempts) - 1e-9 <= records[-1]["epsilon"] <= problem.EPSILON + 1e-9
@@ -77,7 +78,27 @@ def check(case: Case, folder: Path) -> Deployment:
         if case.private and case.keep:
             assert load_file(folder / name / "best-private.safetensors")["head"] == wanted.best_silos[name].head
         check_best_personal(folder / name / "best-personal.safetensors", name, wanted, played)
+    for name in case.silos:
+        check_names(case, folder / name / "model.safetensors")
+    for name in case.test_silos:
+        assert_model(load_file(folder / name / "model.safetensors"), wanted.models[-1].weights)
     return played
+
+
+def check_sites(case: Case, records: list[dict], wanted: Federation) -> None:
+    assert wanted.by_silo[-1].keys() >= set(case.test_silos)
+    for record, losses, external in zip(records, wanted.by_silo, wanted.external, strict=True):
+        by_silo = {name: (it["examples"], it["metrics"]["loss"]) for name, it in record.get("bySilo", {}).items()}
+        own = {name: (problem.HELD_OUT[name], pytest.approx(loss, rel=2e-4)) for name, loss in losses.items()}
+        assert by_silo == (own if case.by_silo else {})
+        pooled = {} if external is None else {"loss": pytest.approx(external, rel=2e-4)}
+        assert record.get("external", {}).get("metrics", {}) == pooled
+
+
+def check_names(case: Case, model: Path) -> None:
+    names = umbel.read_names(model)
+    assert (names.features, names.classes) == ((study.FEATURES, study.CLASSES) if case.data else ((), ()))
+    assert reading.prepared(names) == pytest.approx(study.prepared(case.prepare), rel=1e-9)
 
 
 def check_best_personal(file: Path, name: str, wanted: Federation, played: Deployment) -> None:
@@ -117,7 +138,14 @@ def test_a_refusal_names_both_settings(pair, tmp_path: Path) -> None:
         Deployment(case, tmp_path)
     other = "differentialPrivacy" if case.noise else "secureAggregation" if case.masks else case.algorithm
     other = "Buffered" if case.spool and case.mode == "Buffered" else other
+    other = other if case.noise else "prepare" if case.prepare else "role: Evaluate" if case.test_silos else other
     assert any(REFUSED[pair] in line and other in line for line in str(refusal.value).splitlines())
+
+
+@pytest.mark.parametrize("level", AXES["masks"][1:])
+def test_under_masks_test_silos_need_results_by_silo(level: str, tmp_path: Path) -> None:
+    with pytest.raises(JobError, match=r"spec\.results\.bySilo: .*secure aggregation"):
+        Deployment(Case(masks=level, test_silos=problem.TEST_SILOS), tmp_path)
 
 
 def test_every_pair_of_values_occurs() -> None:
@@ -126,17 +154,18 @@ def test_every_pair_of_values_occurs() -> None:
 
 
 def test_the_reference_imports_nothing_of_umbel() -> None:
-    assert not any("umbel" in (HERE / name).read_text("utf-8") for name in ("federation.py", "problem.py"))
+    assert not any("umbel" in (HERE / name).read_text("utf-8") for name in ("federation.py", "problem.py", "study.py"))
 
 
 # ---- simulations and real processes
 
 
-def job_file(case: Case, folder: Path) -> Path:
+def job_file(case: Case, folder: Path, **more: object) -> Path:
     shutil.copytree(HERE, folder / "job/reference", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(HERE / "quadratic.py", folder / "job")
     shutil.copy(HERE.parents[1] / "examples/custom-algorithm/feddyn.py", folder / "job")
-    (folder / "job/job.yaml").write_text(yaml.safe_dump(replace(case, continued=False).manifest()))
+    manifest = replace(case, continued=False).manifest()
+    (folder / "job/job.yaml").write_text(yaml.safe_dump(manifest | {"spec": manifest["spec"] | more}))
     return folder / "job/job.yaml"
 
 
@@ -149,13 +178,14 @@ def assert_same_bits(run: umbel.Run, played: Deployment) -> None:
     model = {name: array.tobytes() for name, array in played.layout.views(played.model.model).items()}
     assert {name: array.tobytes() for name, array in load_file(run.path / "model.safetensors").items()} == model
     for record, wanted in zip(history_of(run.path), played.board.rounds, strict=True):
-        assert all(record[name] == wanted[name] for name in ("train", "evaluate", "best"))
+        assert all(record.get(it) == wanted.get(it) for it in ("train", "evaluate", "best", "bySilo", "external"))
+    check_names(played.case, run.path / "model.safetensors")
 
 
 @pytest.mark.parametrize("case", [it for it in CASES if it.mode == "Synchronous"][::2], ids=str)
 def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
     played = check(replace(case, event="nothing", continued=False, site_weights=False), tmp_path)
-    assert_same_bits(umbel.simulate(job_file(case, tmp_path), out=tmp_path / "out", quiet=True), played)
+    assert_same_bits(umbel.simulate(job_file(case, tmp_path), data=played.paths, out=tmp_path / "out", quiet=True), played)
 
 
 @pytest.mark.process
@@ -166,16 +196,16 @@ def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
         Case("Ditto", codec="TopK", dtype="bfloat16", buffers=True, keep=True),
         Case("FedDyn", dtype="float64", private=True, gradients=True, keep=True, masks="Everyone"),
         Case("q-FedAvg", model_codec="Int8", buffers=True, masks="Quorum"),
-        Case("FedNova", buffers=True, masks="Quorum", weights=True),
+        Case("FedNova", buffers=True, masks="Quorum", weights=True, data=True, prepare="usual", test_silos="g", by_silo=True),
         Case("DiLoCo", codec="Int4", model_codec="Int4", dtype="bfloat16", buffers=True, spool=True),
         Case("FedAdam", codec="Int8", model_codec="Int8", dtype="bfloat16", buffers=True, keep=True, spool=True),
     ],
     ids=str,
 )
 def test_real_processes_give_the_same_bits(case: Case, tmp_path: Path) -> None:
-    played, job = check(case, tmp_path), job_file(case, tmp_path)
-    assert_same_bits(umbel.simulate(job, out=tmp_path / "virtual", quiet=True), played)
-    assert_same_bits(umbel.run(job, out=tmp_path / "real", quiet=True), played)
+    played, job = check(case, tmp_path), job_file(case, tmp_path, preflight=case.private)  # which leaves no state
+    assert_same_bits(umbel.simulate(job, data=played.paths, out=tmp_path / "virtual", quiet=True), played)
+    assert_same_bits(umbel.run(job, data=played.paths, out=tmp_path / "real", quiet=True), played)
     sent = [[it["bytesUp"] for it in history_of(tmp_path / run)] for run in ("virtual", "real")]
     assert sent[0] == sent[1] or not case.masks
     for name in problem.SILOS:
@@ -204,6 +234,14 @@ FAULTS = {
     "a continued job forgets the private parameters": (
         Case(private=True, continued=True),
         (ClientFiles, "_take_over", lambda self, earlier: None),
+    ),
+    "columns are taken as they come": (
+        Case(data=True),
+        (umbel.DataNames, "select_features", lambda self, table: table.drop(columns="outcome")),
+    ),
+    "a test silo takes part in the preparation": (
+        Case(prepare="vocabulary", test_silos=problem.TEST_SILOS),
+        (preparation, "preparing_silos", lambda spec: spec.silos),
     ),
     "the residual counts twice": (Case(codec="TopK"), (residual, "starting_points", lambda job, work: work.model)),
     "a restart forgets the server's residual": (

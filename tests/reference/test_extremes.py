@@ -84,7 +84,7 @@ class Extreme(Case):
         return manifest
 
 
-CASES = [*draw(kind=Extreme, axes=AXES), *(Extreme("FedAsync", mode="Buffered", level=it) for it in AXES["level"])]
+CASES = [*draw(AXES, Extreme), *(Extreme("FedAsync", mode="Buffered", level=it) for it in AXES["level"])]
 PROTECTED = [
     Extreme("FedNova", "straggler", masks="Quorum", level="low", weights=True),
     Extreme("q-FedAvg", masks="Quorum", buffers=True),

@@ -1,0 +1,133 @@
+"""A NumPy script gives the reference's result with each value of each axis, or is refused.
+
+Each silo's script is a process, so there are only as many cases as it takes. A dict of arrays has no buffers, and a
+script sends no gradients. `tests/script` has the strategies that need torch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from reference.cases import AXES, Case
+from reference.deployment import Deployment
+from reference.masked import MaskedDeployment
+from reference.test_combinations import HERE, check, no_waiting_for_the_disk  # noqa: F401
+
+from umbel.client import initial
+from umbel.client.scripts.client import ScriptClient
+from umbel.job import JobError
+from umbel.rounds import events as ev
+from umbel.rounds.attempt import DONE
+
+pytestmark = pytest.mark.process
+
+
+class ScriptCase(Case):
+    script = True
+
+    def manifest(self) -> dict[str, Any]:
+        manifest, arguments = super().manifest(), ["{data}", self.dtype, *["--private"] * self.private]
+        manifest["spec"]["app"] = {"script": "train.py", "args": arguments, "sample": "sample"}
+        return manifest
+
+
+class Script(ScriptClient):
+    """A file tells the script that it is ``faulty``."""
+
+    faulty = False
+
+    def fit(self, parameters, ctx):
+        flag = ctx.dataset.path / "faulty"
+        if self.faulty:
+            flag.touch()
+        try:
+            return super().fit(parameters, ctx)
+        finally:
+            if self.faulty:
+                flag.unlink()
+
+
+class Scripted(Deployment):
+    apps: list[Script]
+
+    def new_app(self) -> Script:
+        """The server takes a silo's data for the sample."""
+        self.apps.append(app := Script(self.job.spec.app.command._replace(sample=str(self.paths["a"])), [str(HERE)]))
+        return app
+
+    def work(self, silo, assignment, cut):
+        assignment = replace(assignment, steps=cut or 0)
+        return silo.client.perform(assignment, silo.files.state_for(assignment))
+
+    def train(self, action, task) -> None:
+        if action.round <= self.case.total:
+            return super().train(action, task)
+        assert self.perform(action, task)[0].done
+        self.core.handle(ev.Declined(action.silo, task.round, task.attempt, False, DONE))
+
+
+class MaskedScripted(Scripted, MaskedDeployment):
+    pass
+
+
+@pytest.fixture(autouse=True)
+def no_script_is_left(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(Scripted, "apps", [], raising=False)
+    monkeypatch.setenv("PYTHONPATH", str(HERE.parent), prepend=":")
+    yield
+    for app in Scripted.apps:
+        app.close()
+
+
+CASES = [
+    ScriptCase("FedAvg", "nothing", masks="Everyone", prepare="program", test_silos="g", by_silo=True),
+    ScriptCase("FedAvgM", "straggler", codec="TopK", dtype="float64", keep=True, spool=True),
+    ScriptCase("DiLoCo", "server restart in training", codec="Int4", model_codec="Int4", dtype="bfloat16"),
+    ScriptCase("FedAdagrad", "abandoned attempt", masks="Quorum", private=True, weights=True),
+    ScriptCase("FedYogi", "full disk", codec="Int8", model_codec="BFloat16", site_weights=True, prepare="vocabulary"),
+    ScriptCase("FedAdam", "server restart after the checkpoint", data=True, prepare="usual", test_silos="ghi"),
+    ScriptCase("Median", "refused update", codec="BFloat16", model_codec="Int8", dtype="float16"),
+    ScriptCase("TrimmedMean", "client restart", private=True),
+    ScriptCase("Krum", "server restart before the checkpoint", prepare="analysis"),
+    ScriptCase("MultiKrum", "server restart in the evaluation", keep=True),
+    ScriptCase("FedAvg", "server restart before the release", by_silo=True),
+    ScriptCase("FedAvg", "lost acknowledgement"),
+]
+REFUSED = {
+    **{("algorithm", name): "spec.strategy.name" for name in ("q-FedAvg", "Ditto", "APFL", "FedDyn")},
+    **{("noise", unit): "spec.privacy.differentialPrivacy" for unit in AXES["noise"][1:]},
+    ("algorithm", "FedAsync"): "spec.rounds",
+    ("mode", "Buffered"): "spec.rounds.mode",
+    ("continued", True): "spec.continueFrom",
+}
+NEED_TORCH = ("FedProx", "FedNova", "SCAFFOLD")
+
+
+@pytest.mark.parametrize("case", CASES, ids=str)
+def test_a_script_gives_the_result_of_the_reference(case: ScriptCase, tmp_path: Path) -> None:
+    check(case, tmp_path, (Scripted, MaskedScripted))
+
+
+@pytest.mark.parametrize("setting", REFUSED, ids=str)
+def test_a_refusal_names_the_script_and_the_setting(setting: tuple[str, Any], tmp_path: Path) -> None:
+    with pytest.raises(JobError) as refusal:
+        Scripted(ScriptCase(**dict([setting])), tmp_path)
+    assert any(REFUSED[setting] in line and "app.script" in line for line in str(refusal.value).splitlines())
+
+
+def test_strategies_that_change_the_steps_are_refused_without_torch(tmp_path: Path) -> None:
+    Scripted(ScriptCase(), tmp_path)
+    for name in NEED_TORCH:
+        training = {"rounds": 4, "strategy": name, "strategy_parameters": ScriptCase(name).parameters}
+        with pytest.raises(initial.JobRefused, match=f"spec.app.script: {name} needs a torch module"):
+            initial.check_job(Scripted.apps[0], training, 0, {}, (), made=True)
+
+
+def test_every_value_occurs() -> None:
+    seen = {*REFUSED, *(("algorithm", name) for name in NEED_TORCH), ("buffers", True), ("gradients", True)}
+    seen = seen.union(*(vars(case).items() for case in CASES))
+    assert seen == {(axis, value) for axis, values in AXES.items() for value in values}
