@@ -8,6 +8,9 @@ spec:
   app:
     client: client:app
     config: {epochs: 5, learningRate: 0.1}
+  data:
+    features: [bill_length_mm, bill_depth_mm, flipper_length_mm, body_mass_g]
+    classes: [Adelie, Chinstrap, Gentoo]
   rounds:
     total: 20
     timeoutSeconds: 60

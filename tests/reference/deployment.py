@@ -126,7 +126,9 @@ class Deployment:
     def ask(self) -> str:
         spec = preparation.program_job(self.job).spec
         same = (spec.seed, spec.analysis_json(), {}, spec.privacy.min_examples, spec.privacy.min_cohort)
-        silos = [QuestionContext(it.name, self.datasets[it.name], spec.settings().of(it.name), *same) for it in spec.silos]
+        silos = [
+            QuestionContext(it.name, self.datasets[it.name], spec.settings().of(it.name), *same) for it in spec.silos
+        ]
         if (asked := repr((spec.app, same, [it.config for it in silos]))) not in PREPARED:
             program, questions = load_program(spec.app.program, [], spec.seed), load_app(spec.app.client, [])
             PREPARED[asked] = run_in_process(program, questions, silos, config=spec.app.config).text
@@ -316,7 +318,7 @@ class Deployment:
             case do.SendTask():
                 codec = "" if action.exact else codecs.named(self.job.spec.compression.model)
                 task = says.task(action, self.job, self.epoch, self.model.strategy, "", codec).task
-                task.rounds = self.core.engine.total
+                task.rounds = action.round - 1 if action.ending else self.core.engine.total
                 task.committed.CopyFrom(says.committed(self.core, action.silo))
                 self.tasks[action.silo] = action, task
             case do.SendCancel():

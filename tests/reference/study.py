@@ -28,7 +28,10 @@ def rows(silo):
 def write(silo, folder, only_table):
     """Returns the path of the silo's dataset."""
     values, labels, words = rows(silo)
-    table = [[*FEATURES, "outcome"], *([*map(repr, row), CLASSES[it]] for row, it in zip(values.tolist(), labels, strict=True))]
+    table = [
+        [*FEATURES, "outcome"],
+        *([*map(repr, row), CLASSES[it]] for row, it in zip(values.tolist(), labels, strict=True)),
+    ]
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "rows.csv").write_text("".join(",".join(row[::-1] if silo in REVERSED else row) + "\n" for row in table))
     (folder / "notes.txt").write_text("".join(" ".join(["seen", *np.array(WORDS)[row]]) + "\n" for row in words))

@@ -185,7 +185,9 @@ def assert_same_bits(run: umbel.Run, played: Deployment) -> None:
 @pytest.mark.parametrize("case", [it for it in CASES if it.mode == "Synchronous"][::2], ids=str)
 def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
     played = check(replace(case, event="nothing", continued=False, site_weights=False), tmp_path)
-    assert_same_bits(umbel.simulate(job_file(case, tmp_path), data=played.paths, out=tmp_path / "out", quiet=True), played)
+    assert_same_bits(
+        umbel.simulate(job_file(case, tmp_path), data=played.paths, out=tmp_path / "out", quiet=True), played
+    )
 
 
 @pytest.mark.process
@@ -196,7 +198,16 @@ def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
         Case("Ditto", codec="TopK", dtype="bfloat16", buffers=True, keep=True),
         Case("FedDyn", dtype="float64", private=True, gradients=True, keep=True, masks="Everyone"),
         Case("q-FedAvg", model_codec="Int8", buffers=True, masks="Quorum"),
-        Case("FedNova", buffers=True, masks="Quorum", weights=True, data=True, prepare="usual", test_silos="g", by_silo=True),
+        Case(
+            "FedNova",
+            buffers=True,
+            masks="Quorum",
+            weights=True,
+            data=True,
+            prepare="usual",
+            test_silos="g",
+            by_silo=True,
+        ),
         Case("DiLoCo", codec="Int4", model_codec="Int4", dtype="bfloat16", buffers=True, spool=True),
         Case("FedAdam", codec="Int8", model_codec="Int8", dtype="bfloat16", buffers=True, keep=True, spool=True),
     ],

@@ -19,8 +19,8 @@ from umbel.sdk.data_names import COLUMNS
 
 INITIAL: Final = "initialColumns"  # in the saved state: those of the file that the job has started from
 CONFLICT: Final = (
-    "a column of the DataFrames has another position in one silo than in another, or than in the initial model; list "
-    "the columns in spec.data.features, which puts them in order"
+    "a column of the DataFrames has another position in one silo than in another, in the held-out data, or in the "
+    "initial model; list the columns in spec.data.features, which puts them in order"
 )
 
 
@@ -35,10 +35,11 @@ class Columns:
         self.wanted = spec.data is None or not spec.data.features
         self._least, self._in_pool = spec.privacy.min_cohort, spec.pool is not None
         self._saved = {key: list(saved[key]) for key in (INITIAL, COLUMNS) if key in saved}
-        self.forget()
+        self._leading: tuple[str, ...] = ()  # in a pool: the names of the majority, if there is one (Boyer and Moore)
+        self._lead = 0
+        self._begin()
 
-    def forget(self) -> None:
-        """Keeps only the stored names."""
+    def _begin(self) -> None:
         self._first = tuple(self._saved.get(COLUMNS, ()))
         self._positions = {name: at for names in self._saved.values() for at, name in enumerate(names)}
         self._silos: set[str] = set()
@@ -48,6 +49,9 @@ class Columns:
         positions = {name: at for at, name in enumerate(names)}
         if not self.wanted or len(positions) < len(names):
             return True
+        if self._in_pool:
+            self._leading = self._leading if self._lead else tuple(names)
+            self._lead += 1 if tuple(names) == self._leading else -1
         if any(self._positions.get(name, at) != at for name, at in positions.items()):
             return False
         if self._in_pool and (COLUMNS in self._saved or (self._first and tuple(names) != self._first)):
@@ -61,6 +65,12 @@ class Columns:
         elif len(self._silos) >= self._least:
             self._saved.setdefault(COLUMNS, list(names))
         return True
+
+    def follow_majority(self) -> None:
+        """For a pool whose first round was abandoned: the fastest device may have had an odd order."""
+        if self._in_pool and not self._saved:
+            self._begin()
+            self._first, self._positions = self._leading, {name: at for at, name in enumerate(self._leading)}
 
     def state(self) -> dict[str, list[str]]:
         return dict(self._saved)

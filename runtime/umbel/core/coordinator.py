@@ -216,8 +216,8 @@ class Coordinator:
             case do.Abandon():
                 self.flush()  # which overwrites the last update
                 host.submit(self.model.discard)
-                if action.round == 1 and self._job.spec.pool:  # the first device may have had the odd order
-                    self.columns.forget()
+                if action.round == 1:
+                    self.columns.follow_majority()
                 if action.reason != reasons.SCRIPTS_ENDED:  # that attempt has only found the end of the job
                     host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
             case do.OpenEvaluation():

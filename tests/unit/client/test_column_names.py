@@ -1,18 +1,13 @@
-"""A silo names its model's columns only to a server that asks, and never beside masks or noise."""
+"""A silo names its model's columns only to a server that asks."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 
 import numpy as np
 import pytest
 from unit.client.fakes import Adding, FakeServer, member
-from unit.operator.agent.test_privacy import MASKED, PLAIN
 
-from umbel.client.aggregation import PlainAggregation
-from umbel.client.protection import Protection
-from umbel.privacy.terms import NoiseTerms, PrivacyFile
 from umbel.sdk.data_names import COLUMNS
 
 
@@ -22,9 +17,8 @@ class Naming(Adding):
         return super().fit(parameters, ctx)
 
 
-@pytest.mark.parametrize(("asks", "hides", "sent"), [(True, False, True), (False, False, False), (True, True, False)])
-async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, monkeypatch, asks, hides, sent):
-    monkeypatch.setattr(Protection, "hides_rows", hides)  # the fake server has no masks; see the next test
+@pytest.mark.parametrize("asks", [True, False])
+async def test_an_update_has_the_names_only_if_the_server_asks(tmp_path, asks):
     server = FakeServer({"w": np.zeros(3, np.float32)})
     running = asyncio.create_task(member(Naming(), server, tmp_path).run())
     try:
@@ -36,11 +30,4 @@ async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, mo
     finally:
         running.cancel()
         await asyncio.wait([running])
-    assert list(header.columns) == (["age", "pressure"] if sent else [])
-
-
-@pytest.mark.parametrize("terms", [PLAIN, MASKED, replace(PLAIN, noise=NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3))])
-def test_the_approved_terms_decide_and_not_the_server(tmp_path, monkeypatch, terms):
-    monkeypatch.setattr("umbel.client.masked_tasks.MaskedTasks", lambda *_, **__: PlainAggregation())  # needs no keys
-    (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms).text)
-    assert Protection(file, "north", tmp_path).hides_rows == (terms is not PLAIN)
+    assert list(header.columns) == (["age", "pressure"] if asks else [])

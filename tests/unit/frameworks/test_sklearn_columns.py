@@ -37,25 +37,32 @@ CLIENT = """
 import pandas as pd
 import umbel
 from sklearn.linear_model import SGDClassifier
+from sklearn.metrics import get_scorer
 
 
 def examples(ctx):
     x = pd.DataFrame(ctx.generator.normal(size=(60, 2)), columns=["age", "pressure"])
     y = (x.age > x.pressure).astype(int)
-    x = x[["pressure", "age"]] if ctx.silo in ctx.config["swapped"] else x
-    return ((x.to_numpy() if ctx.config["arrays"] else x), y), None
+    held_out = x[["pressure", "age"]] if ctx.silo.upper() in ctx.config["swapped"] else x
+    x = x[["pressure", "age"]] if ctx.silo[-1] in ctx.config["swapped"] else x
+    return ((x.to_numpy() if ctx.config["arrays"] else x), y), (held_out, y)
 
 
 def train(model, data):
     model.partial_fit(*data, classes=[0, 1])
 
 
-app = umbel.sklearn.federate(SGDClassifier(), train, lambda model, data: {}, examples, features=2, classes=[0, 1])
+def evaluate(model, data):
+    return {"loss": 1 - get_scorer("roc_auc")(model, *data)}
+
+
+app = umbel.sklearn.federate(SGDClassifier(), train, evaluate, examples, features=2, classes=[0, 1])
 """
 
 
 def job(folder: Path, swapped: str = "", arrays: bool = False, **more: Any) -> Path:
-    """The silos are a, b and c, and ``swapped`` has the letters of those with the other order."""
+    """The silos are a, b and c, and ``swapped`` has the letters of those with the other order: in capitals for the
+    held-out data."""
     spec = {
         "app": {"client": "patients:app", "config": {"swapped": swapped, "arrays": arrays}},
         "rounds": {"total": 2},
@@ -177,13 +184,28 @@ def test_a_continued_job_keeps_the_names_and_cannot_declare_others(tmp_path):
 # ---- whole jobs
 
 
+MASKS = {"privacy": {"secureAggregation": "Everyone"}}
+NOISE = {"unit": "Member", "epsilon": 8, "delta": 1e-5, "clip": 1}
+EVALUATES = {"evaluation": {"everyRounds": 1}}
+TEST_SILO = {"silos": [{"name": it, "dataset": it, "role": "Evaluate" if it == "d" else "Train"} for it in "abcd"]}
+
+
 @pytest.mark.parametrize(
-    "more", [{}, {"compression": {"updates": "Int4"}}, {"rounds": {"mode": "Buffered", "total": 2}}]
+    ("swapped", "more"),
+    [
+        ("b", {}),
+        ("b", {"compression": {"updates": "Int4"}}),
+        ("b", {"rounds": {"mode": "Buffered", "total": 2}}),
+        ("b", MASKS),
+        ("b", {"privacy": {"differentialPrivacy": NOISE}, "strategy": {"weighting": "Uniform"}}),
+        ("B", EVALUATES),
+        ("D", EVALUATES | TEST_SILO | {"results": {"bySilo": True}}),
+    ],
 )
-def test_another_order_fails_the_job_without_a_name_or_a_model(tmp_path, more):
-    run = umbel.simulate(job(tmp_path, "b", **more), out=tmp_path / "run", quiet=True)
+def test_another_order_fails_the_job_without_a_name_or_a_wrong_model(tmp_path, swapped, more):
+    run = umbel.simulate(job(tmp_path, swapped, **more), out=tmp_path / "run", quiet=True)
     assert (run.outcome, run.reason) == ("Failed", f"ColumnsDiffer: {CONFLICT}")
-    assert not (run.path / "model.safetensors").exists()
+    assert (run.path / "model.safetensors").exists() == swapped.isupper()  # then the first round was sound
 
 
 def test_agreed_names_change_no_weight_and_the_loaded_model_insists_on_them(tmp_path):
@@ -196,9 +218,22 @@ def test_agreed_names_change_no_weight_and_the_loaded_model_insists_on_them(tmp_
         model.predict(TABLE[[*SWAPPED]])
 
 
-def test_masks_leave_the_names_out(tmp_path):
-    run = umbel.simulate(job(tmp_path, privacy={"secureAggregation": "Everyone"}), out=tmp_path / "run", quiet=True)
-    assert (run.outcome, features(run.path)) == ("Complete", ())
+def test_silos_that_agree_go_on_under_masks(tmp_path):
+    run = umbel.simulate(job(tmp_path, **MASKS, **EVALUATES), out=tmp_path / "run", quiet=True)
+    assert (run.outcome, features(run.path)) == ("Complete", NAMES)
+    assert run.history[-1]["loss"] < 0.1
+
+
+@pytest.mark.parametrize(("odd", "attempts"), [("1", 3), ("2", 2)], ids=["the fastest", "a later one"])
+def test_a_device_with_another_order_is_refused_and_fails_no_job(tmp_path, odd, attempts):
+    pool = {"silos": [], "pool": {"name": "phones"}, "privacy": {"allowSmallCohort": True, "minCohort": 3}}
+    rounds = {"total": 2, "updates": 4, "quorum": 3}
+    file = job(tmp_path, odd, rounds=rounds, **pool)
+    devices = {"population": 4, "dataset": "{client}", "device": {"seconds": 1, "spread": 1}}
+    run = umbel.simulate(file, **devices, out=tmp_path / "run", quiet=True)
+    records = [json.loads(line) for line in (run.path / "server/state/history.jsonl").read_text().splitlines()]
+    assert (run.outcome, features(run.path), len(records)) == ("Complete", NAMES, attempts)
+    assert [it["rejected"] for it in records if it["outcome"] == "Committed"] == [{"OTHER_COLUMNS": 1}] * 2
 
 
 def test_a_job_starts_from_such_a_model_only_in_its_order(tmp_path):
@@ -222,8 +257,10 @@ async def test_a_server_starts_with_the_names_of_its_initial_model(tmp_path):
 
 @pytest.mark.process
 def test_a_real_run_keeps_the_names_when_it_is_extended(tmp_path):
-    """After the restart all silos have the other order, so only the stored names can tell."""
-    command("run", job(tmp_path), "--out", tmp_path / "run")
+    """First only the masked updates have names. After the restart all evaluations have the other order."""
+    file = job(tmp_path, **MASKS, **EVALUATES)
+    (tmp_path / "patients.py").write_text(CLIENT.replace("(held_out, y)", "(held_out.to_numpy(), y)"))
+    command("run", file, "--out", tmp_path / "run")
     assert features(tmp_path / "run") == NAMES
-    (tmp_path / "patients.py").write_text(CLIENT.replace('ctx.config["swapped"]', '"abc"'))
+    (tmp_path / "patients.py").write_text(CLIENT.replace('ctx.config["swapped"]', '"ABC"'))
     assert "ColumnsDiffer" in command("run", "--resume", tmp_path / "run", "--rounds", 3, fails=True)

@@ -82,6 +82,7 @@ def test_a_job_that_trains_or_has_ended_waits_for_nothing(status: str, reason: s
     "reason",
     [
         *(rounds.TOO_MANY_ABANDONED, rounds.DIVERGED, rounds.DEADLINE_EXCEEDED),
+        *(rounds.PREPARATION_FAILED, rounds.TOO_FEW_EXAMPLES, rounds.NOTHING_EVALUATED),
         *(reasons.NAME_TAKEN, reasons.INVALID_SPEC, reasons.SERVER_MISCONFIGURED, reasons.DEADLINE_EXCEEDED),
     ],
 )
