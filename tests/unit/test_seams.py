@@ -25,6 +25,7 @@ MAY_ASK_FOR_MASKS = {
     "client/masked_tasks.py": "the silo's secure implementation",
     "programs/answering_member.py": "compares the server's program with the approved terms",
     "core/protection.py": "validates the model and the strategy, which the manifest cannot know",
+    "core/columns.py": "compares ranks in place of the names of columns, which would bypass the masks",
     "privacy/terms.py": "copies the setting into the terms",
     "client/tasks.py": "sends an update's masked bytes in place of the plain ones",
     "rounds/state.py": "the round engine is told whether a sum has to be unmasked",

@@ -92,6 +92,11 @@ class Protection:
         return self._terms is not None and self._terms.noise is not None
 
     @property
+    def hides_rows(self) -> bool:
+        """Whether what depends on the silo's rows has to have masks or noise."""
+        return self.has_budget or bool(self._terms and self._terms.secure_aggregation)
+
+    @property
     def by_silo(self) -> bool:
         """Whether the silo has consented to results under its name. That never holds under differential privacy."""
         return self._terms is not None and self._terms.by_silo and self._terms.noise is None

@@ -172,6 +172,13 @@ def names_of_file(metadata: Mapping[str, str]) -> DataNames:
     return DataNames(read("features") or read(COLUMNS), read("classes"), prepared)
 
 
+def ranks(names: Sequence[str]) -> list[str]:
+    """Returns each name's place in the alphabet, which shows their order and nothing of the names. Ranks stay as they
+    are."""
+    places = {name: f"#{place:05}" for place, name in enumerate(sorted(set(names)))}
+    return [places[name] for name in names]
+
+
 def _is_whole(label: Any) -> bool:
     return isinstance(label, float | np.floating) and float(label).is_integer()
 

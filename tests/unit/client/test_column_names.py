@@ -1,24 +1,33 @@
-"""A silo names its model's columns only to a server that asks."""
+"""A silo names its model's columns only to a server that asks, and only by their ranks beside masks or noise."""
 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import numpy as np
 import pytest
 from unit.client.fakes import Adding, FakeServer, member
+from unit.operator.agent.test_privacy import MASKED, PLAIN
 
+from umbel.client.aggregation import PlainAggregation
+from umbel.client.protection import Protection
+from umbel.privacy.terms import NoiseTerms, PrivacyFile
 from umbel.sdk.data_names import COLUMNS
 
 
 class Naming(Adding):
     def fit(self, parameters, ctx):
-        ctx._progress.columns = ("age", "pressure")
+        ctx._progress.columns = ("pressure", "age")
         return super().fit(parameters, ctx)
 
 
-@pytest.mark.parametrize("asks", [True, False])
-async def test_an_update_has_the_names_only_if_the_server_asks(tmp_path, asks):
+@pytest.mark.parametrize(
+    ("asks", "hides", "sent"),
+    [(True, False, ["pressure", "age"]), (False, False, []), (True, True, ["#00001", "#00000"])],
+)
+async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, monkeypatch, asks, hides, sent):
+    monkeypatch.setattr(Protection, "hides_rows", hides)  # the fake server has no masks; see the next test
     server = FakeServer({"w": np.zeros(3, np.float32)})
     running = asyncio.create_task(member(Naming(), server, tmp_path).run())
     try:
@@ -30,4 +39,11 @@ async def test_an_update_has_the_names_only_if_the_server_asks(tmp_path, asks):
     finally:
         running.cancel()
         await asyncio.wait([running])
-    assert list(header.columns) == (["age", "pressure"] if asks else [])
+    assert list(header.columns) == sent
+
+
+@pytest.mark.parametrize("terms", [PLAIN, MASKED, replace(PLAIN, noise=NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3))])
+def test_the_approved_terms_decide_and_not_the_server(tmp_path, monkeypatch, terms):
+    monkeypatch.setattr("umbel.client.masked_tasks.MaskedTasks", lambda *_, **__: PlainAggregation())  # needs no keys
+    (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms).text)
+    assert Protection(file, "north", tmp_path).hides_rows == (terms is not PLAIN)

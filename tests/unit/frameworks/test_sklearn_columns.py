@@ -220,7 +220,7 @@ def test_agreed_names_change_no_weight_and_the_loaded_model_insists_on_them(tmp_
 
 def test_silos_that_agree_go_on_under_masks(tmp_path):
     run = umbel.simulate(job(tmp_path, **MASKS, **EVALUATES), out=tmp_path / "run", quiet=True)
-    assert (run.outcome, features(run.path)) == ("Complete", NAMES)
+    assert (run.outcome, features(run.path)) == ("Complete", ())
     assert run.history[-1]["loss"] < 0.1
 
 
@@ -256,11 +256,11 @@ async def test_a_server_starts_with_the_names_of_its_initial_model(tmp_path):
 
 
 @pytest.mark.process
-def test_a_real_run_keeps_the_names_when_it_is_extended(tmp_path):
-    """First only the masked updates have names. After the restart all evaluations have the other order."""
+def test_a_real_run_under_masks_keeps_the_order_when_it_is_extended(tmp_path):
+    """First only the masked updates have an order. After the restart all evaluations have the other order."""
     file = job(tmp_path, **MASKS, **EVALUATES)
     (tmp_path / "patients.py").write_text(CLIENT.replace("(held_out, y)", "(held_out.to_numpy(), y)"))
     command("run", file, "--out", tmp_path / "run")
-    assert features(tmp_path / "run") == NAMES
+    assert features(tmp_path / "run") == ()
     (tmp_path / "patients.py").write_text(CLIENT.replace('ctx.config["swapped"]', '"ABC"'))
     assert "ColumnsDiffer" in command("run", "--resume", tmp_path / "run", "--rounds", 3, fails=True)

@@ -20,6 +20,7 @@ from umbel.client.usercode.process import Died, DiskFault, Process
 from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
 from umbel.common.failure import Failure
 from umbel.privacy.noise import Noise
+from umbel.sdk.data_names import ranks
 from umbel.sizing.silo import check_silo, silo_needs
 from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
@@ -36,7 +37,7 @@ class UserCode:
     ``examples`` is the last count of examples. ``max_abs`` is the largest value that the job accepts, or 0 if the
     server did not tell it. ``receipt`` is the receipt of the last update. ``buffer_values`` says whether the server
     takes buffers as values, and not as differences. ``sends_columns`` says whether a result may name the model's
-    inputs. ``shares_exceptions`` is as in `ClientSetup`.
+    inputs, and ``hides_names`` whether only by their ranks. ``shares_exceptions`` is as in `ClientSetup`.
 
     All methods except `perform` raise CodeFault if the user's code cannot take part.
     """
@@ -47,7 +48,7 @@ class UserCode:
         self.max_abs = 0.0
         self.receipt = 0
         self.buffer_values = False
-        self.sends_columns = False
+        self.sends_columns = self.hides_names = False
         self._overrun = OVERRUN
         self._watching: asyncio.Task[None] | None = None
         self.notices = Notices(state)
@@ -133,7 +134,7 @@ class UserCode:
         if isinstance(reply, pb.UpdateHeader):
             self.receipt, reply.buffer_values = reply.receipt, request.buffer_values
         if self.sends_columns and not isinstance(reply, pb.Decline) and not isinstance(result, DeclinedReply):
-            reply.columns.extend(result.columns)
+            reply.columns.extend(ranks(result.columns) if self.hides_names else result.columns)
         return reply
 
     async def attempt(self, task: TaskRequest) -> Result:
