@@ -56,6 +56,7 @@ def vectors() -> dict[str, Any]:
             _message(pb.ClientMessage(decline=failed)),
             _message(pb.ClientMessage(hello=pb.Hello(protocol_versions=[1], failure=pb.Failure(reason="Memory")))),
             _message(pb.UpdateFrame(header=pb.UpdateHeader(round=3, columns=["age", "pressure"]))),
+            _message(pb.UpdateFrame(header=pb.UpdateHeader(round=3, closing=True))),
         ],
         "digests": [
             {"data": text.encode().hex(), "xxh3_128": _digest(text)}

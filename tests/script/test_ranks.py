@@ -27,7 +27,7 @@ from .study import Study
 
 pytestmark = pytest.mark.frameworks
 
-REACHED = LoopReached(40, ModelDescription({}, []), "train.py")
+REACHED = LoopReached(40, ModelDescription({}, []), "train.py", {})
 
 
 def test_two_ranks_train_the_model_of_one(tmp_path: Path) -> None:

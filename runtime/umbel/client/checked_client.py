@@ -109,7 +109,7 @@ class CheckedClient(UserCodeCaller):
         except UmbelError as error:
             raise AppError(str(error)) from None
         begins = bool(job.local_parameters) and files is not None and files.is_new
-        if begins or job.model.frozen:
+        if begins or (job.model.frozen and not ScriptCommand.of(info.client)):  # a running script shows its own
             self._make_own(dict(job.model.frozen), begins)
 
     def _make_own(self, frozen: dict[str, str], begins: bool) -> None:
@@ -248,6 +248,7 @@ class CheckedClient(UserCodeCaller):
             cut_short=bool(trained.cut_short),
             columns=trained.columns.get(0, ()),
             resumed=bool(trained.resumed),
+            closing=bool(trained.closing),
         )
         return reply, trained.states[0]
 

@@ -129,6 +129,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         steps_planned=result.steps_planned,
         cut_short=result.cut_short,
         resumed=result.resumed,
+        closing=result.closing,
         gradients=result.gradients,
         scalars=result.scalars,
         receipt=result.receipt,

@@ -147,6 +147,8 @@ class UserCodeCaller(ABC):
             into.cut_short.add(place)
         if progress.resumed:
             into.resumed.add(place)
+        if progress.closing:
+            into.closing.add(place)
         if progress.columns:
             into.columns[place] = progress.columns
 

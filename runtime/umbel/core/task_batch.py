@@ -133,7 +133,7 @@ class TrainedBatch:
     and whose planned number of steps is unknown. ``uncorrected`` names, by row, the tensors to whose gradients the
     training has not added `TaskBatch.correction`. ``remarks`` are for the person who runs a simulation.
     ``columns`` names, by row, the model's inputs, if they came from a DataFrame. ``resumed`` has the rows whose script
-    has resumed from a checkpoint.
+    has resumed from a checkpoint, and ``closing`` those whose script has sent its weights after its loop.
     """
 
     models: Bytes
@@ -147,6 +147,7 @@ class TrainedBatch:
     replies: Bytes | None = None
     cut_short: set[int] = field(default_factory=set)
     resumed: set[int] = field(default_factory=set)
+    closing: set[int] = field(default_factory=set)
     uncorrected: dict[int, set[str]] = field(default_factory=dict)
     columns: dict[int, Sequence[str]] = field(default_factory=dict)
 

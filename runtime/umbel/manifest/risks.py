@@ -112,7 +112,8 @@ def _compression(spec: Spec) -> Iterator[Risk]:
     selects = "model.keep" if spec.model.keep else "rounds.stopWhen" if spec.rounds.stop_when.metric else None
     if selects and spec.compression.model not in ("None", "Int4") and spec.evaluation.every_rounds == 1:
         reason = f"spec.{selects} needs the metrics of the exact model, so each evaluated one is sent whole"
-        yield Risk("spec.compression.model", f"saves almost nothing: {reason}; raise spec.evaluation.everyRounds")
+        remedy = "leave it out" if spec.app.script else "raise spec.evaluation.everyRounds"
+        yield Risk("spec.compression.model", f"saves almost nothing: {reason}; {remedy}")
 
 
 def _keep(spec: Spec) -> Iterator[Risk]:

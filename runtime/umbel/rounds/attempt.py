@@ -111,6 +111,7 @@ class Attempt(TrainingTask):
     closed_at: float = 0.0
     continues: bool = False
     ended: int = 0  # members whose script has ended
+    closing: int = 0  # accepted updates from after the loop of a script
     is_ending: bool = False  # it follows the last round, only so that the scripts run to their ends
 
     def __post_init__(self) -> None:
@@ -154,6 +155,7 @@ class Attempt(TrainingTask):
 
     def accept(self, event: UpdateArrived) -> None:
         self.accepted += 1
+        self.closing += event.closing
         self.accepted_examples += self.cohort[event.silo].examples
         self.finish(event.silo, MemberProgress.PARTIAL if event.partial else MemberProgress.FULL)
         if event.steps_planned > 0:

@@ -47,7 +47,7 @@ class UpdateArrived:
 
     The engine answers in the same call, with either `Fold` or `Reject`. ``norm``: the 2-norm of the trained components.
     ``scalars``: the metrics that came with the update. ``cut_short``: it is partial, although its plan is unknown.
-    ``resumed``: it comes from a script that has resumed from a checkpoint.
+    ``resumed``: it comes from a script that has resumed from a checkpoint. ``closing``: from after its loop.
     """
 
     silo: str
@@ -61,6 +61,7 @@ class UpdateArrived:
     scalars: Mapping[str, float]
     cut_short: bool = False
     resumed: bool = False
+    closing: bool = False
 
     @property
     def partial(self) -> bool:

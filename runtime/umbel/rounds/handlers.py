@@ -11,7 +11,7 @@ from dataclasses import replace
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import judging, reasons, scripts, transitions
-from umbel.rounds.attempt import NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
+from umbel.rounds.attempt import DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import Phase, State
 
 
@@ -128,6 +128,10 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, *refusal))
         return
     assert state.attempt is not None
+    if state.terms.has_script and scripts.leaves_out(state, event):
+        state.attempt.finish(event.silo, MemberProgress.DECLINED, DONE)
+        state.actions.append(do.Reject(event.silo, "ROUND_CLOSED", ""))
+        return
     scale = scale_of_update(state.terms, event, state.attempt.round)
     if scale is None:
         state.attempt.finish(event.silo, MemberProgress.REJECTED, "PARTIAL_REFUSED")
@@ -214,6 +218,7 @@ def _committed(state: State, event: ev.Committed) -> None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
     state.saved.unchanged += not event.changed
+    state.takes_closing = None
     state.evaluate_at_once = True
     state.bound = frozenset()
     state.gather()

@@ -19,9 +19,10 @@ from umbel.rounds.stopping import EarlyStopping
 UNCHANGED = "but no silo has changed the model: check that the client trains the weights that it returns"
 # The ends of the message if the scripts of a job have not all ended in the same round.
 SOME_ENDED, TOO_FEW = "lacked silos whose scripts had ended", "too few to go on"
+NOT_CLOSED = "the closing round was left out, since too few scripts left their loops together"
 # Said only at the end, and of no silo by name, since nobody may learn what a silo did in a particular round.
 RESUMED = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
-WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, RESUMED)
+WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, NOT_CLOSED, RESUMED)
 
 
 @dataclass(slots=True)
@@ -42,6 +43,8 @@ class SavedState:
     unchanged: int = 0  # committed rounds whose updates did not change the model
     some_ended: int = 0  # committed rounds without the silos whose scripts had ended
     resumed: bool = False  # an update has come from a script that had resumed from a checkpoint
+    closing_asked: bool = False  # a script has sent an update after its loop
+    closing_round: int = 0  # the one whose updates are such; it may still await its commit
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
@@ -54,6 +57,10 @@ class SavedState:
     @property
     def mean_planned_steps(self) -> float:
         return self.planned_steps / self.planned_updates if self.planned_updates else 0.0
+
+    @property
+    def is_closed(self) -> bool:
+        return 0 < self.closing_round <= self.committed
 
     def edited(self, name: str, manifest: float) -> float:
         """Returns the value of a field that may have been edited while the job ran. ``manifest``: its value there.
@@ -93,6 +100,7 @@ class SavedState:
             **({"unchanged": self.unchanged} if self.unchanged else {}),
             **({"some_ended": self.some_ended} if self.some_ended else {}),
             **({"resumed": True} if self.resumed else {}),
+            **({"closing_round": self.closing_round} if self.closing_asked else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
@@ -110,6 +118,8 @@ class SavedState:
             unchanged=data.get("unchanged", 0),
             some_ended=data.get("some_ended", 0),
             resumed=data.get("resumed", False),
+            closing_asked="closing_round" in data,
+            closing_round=data.get("closing_round", 0),
             ending=tuple(data.get("ending", ())),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),

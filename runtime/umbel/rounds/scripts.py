@@ -2,6 +2,9 @@
 
 A script may still fail after its loop. So before such a job is Complete, one more attempt tells all scripts, also
 those of test silos, to run to their ends. Nothing is trained in it. It is left out if all have ended by themselves.
+
+A script may send its weights once more after its loop. Such a closing update is never averaged with an ordinary one,
+as from a silo that lags. An attempt with both is repeated with one kind. No round follows a closing one.
 """
 
 from __future__ import annotations
@@ -9,8 +12,23 @@ from __future__ import annotations
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
 from umbel.rounds.attempt import Attempt
+from umbel.rounds.events import UpdateArrived
 from umbel.rounds.saved_state import TOO_FEW
 from umbel.rounds.state import State
+
+
+def separate_closing(state: State, attempt: Attempt) -> bool:
+    """Returns whether the attempt has both kinds of updates. If so, the next one takes only the more frequent."""
+    if not (state.terms.has_script and 0 < attempt.closing < attempt.accepted):
+        return False
+    state.takes_closing = 2 * attempt.closing >= attempt.accepted
+    return True
+
+
+def leaves_out(state: State, event: UpdateArrived) -> bool:
+    """Whether an update has to count as if its script had ended."""
+    state.saved.closing_asked |= event.closing
+    return state.saved.is_closed or state.takes_closing not in (None, event.closing)
 
 
 def once_ended(state: State, end: do.Finish | None) -> do.Finish | None:

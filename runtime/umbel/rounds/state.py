@@ -74,6 +74,7 @@ class State:
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
         self.bound: frozenset[str] = frozenset()  # see `CohortBound`
+        self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
         self.actions: list[do.Action] = []
 
     def gather(self) -> None:

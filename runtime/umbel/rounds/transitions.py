@@ -15,7 +15,7 @@ from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import RESUMED, SOME_ENDED, UNCHANGED
+from umbel.rounds.saved_state import NOT_CLOSED, RESUMED, SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -57,6 +57,8 @@ def _finish_job(state: State, end: do.Finish) -> None:
         saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
     if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
+    if end.outcome == "Complete" and saved.closing_asked and not saved.is_closed:
+        saved.message += f"; {NOT_CLOSED}"
     if end.outcome == "Complete" and saved.resumed:
         saved.message += f"; {RESUMED}"
     _announce_end(state)
@@ -248,8 +250,11 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     outcomes = _outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
         _cancel_training(state, attempt)
+    if verdict.commit and scripts.separate_closing(state, attempt):
+        return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:
         state.saved.some_ended += attempt.ended > 0
+        state.saved.closing_round = attempt.round if attempt.closing else 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
         state.unmasking = state.masked

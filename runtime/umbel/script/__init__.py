@@ -160,11 +160,12 @@ def steps(loader: Iterable[_Item]) -> Iterable[_Item]:
     return loader if _run is None else _run.steps(loader)
 
 
-def exchange(**metrics: Any) -> None:
+def exchange(**metrics: Any) -> bool:
     """Ends a round: sends the weights, and returns with the global ones in their place.
 
     Call it after an epoch's training and before its validation. If you leave it out, it happens at the end of the
-    loop's body. It does nothing for an item that is not the last of its round.
+    loop's body. For an item that is not the last of its round, it does nothing and returns False. So with ``every``,
+    validate under ``if script.exchange():``. Outside a job, it returns True.
 
     One more call after the loop is a closing round. It makes the job's model the mean of what the scripts have done
     since, such as loading their best or averaged weights. That needs FedAvg or FedProx.
@@ -176,12 +177,11 @@ def exchange(**metrics: Any) -> None:
         >>> model = {"mean": np.zeros(1)}
         >>> for epoch in umbel.script.rounds(range(2), model, examples=20):
         ...     model["mean"] += 1
-        ...     umbel.script.exchange(loss=0.3)
+        ...     is_global = umbel.script.exchange(loss=0.3)
         >>> model["mean"].tolist()  # outside a job, the script's own weights stay
         [2.0]
     """
-    if _run is not None:
-        _run.exchange(metrics)
+    return _run is None or _run.exchange(metrics)
 
 
 def report(examples: int, /, **metrics: Any) -> dict[str, Any]:

@@ -7,6 +7,7 @@ later release opens them. A silo writes them, and they never leave it.
 from __future__ import annotations
 
 import contextlib
+import math
 import pickle
 import random
 import sys
@@ -25,13 +26,14 @@ class LoopPosition(NamedTuple):
     """Where in the script's loop a checkpoint was made.
 
     ``item``: its index. ``last``: that of the round's last item. ``paused``: inside `steps`, at a deadline.
-    ``closing``: after the loop.
+    ``closing``: after the loop. ``length``: the loop's number of items, if it is known.
     """
 
     item: int
     last: int
     paused: bool = False
     closing: bool = False
+    length: float = math.inf
 
 
 class StateAccess(NamedTuple):
@@ -46,6 +48,7 @@ class KeptObjects:
         self._keep = list(keep)
         self._kinds = [type(kept).__name__ for kept in self._keep]
         self._accesses = [_access(kept) for kept in self._keep]
+        _refuse_inner_objects(self._keep)
         self.save(LoopPosition(0, 0), lambda part: None)
 
     def save(self, position: LoopPosition, write: Callable[[bytes], object]) -> None:
@@ -107,6 +110,22 @@ def _access(kept: Any) -> StateAccess:
     if hasattr(kept, "get_state") and hasattr(kept, "set_state"):  # torch.Generator and numpy.random.RandomState
         return StateAccess(kept.get_state, kept.set_state)
     raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; give it {KINDS}")
+
+
+def _refuse_inner_objects(keep: Sequence[Any]) -> None:
+    """A dict or a list is refilled with copies. The copy of an optimizer would train copies of the parameters."""
+    holders: list[Any] = [kept for kept in keep if isinstance(kept, dict | list)]
+    seen = set()
+    while holders:
+        seen.add(id(holder := holders.pop()))
+        for member in holder.values() if isinstance(holder, dict) else holder:
+            if hasattr(member, "load_state_dict") or getattr(member, "requires_grad", False):
+                raise ScriptError(
+                    f"`keep` has a {type(member).__name__} inside a {type(holder).__name__}, where a restart would "
+                    "replace it with a copy; name it in `keep` itself, as in keep=[*optimizers]"
+                )
+            if isinstance(member, dict | list | tuple) and id(member) not in seen:
+                holders.append(member)
 
 
 def _refill(kept: dict[Any, Any], state: dict[Any, Any]) -> None:

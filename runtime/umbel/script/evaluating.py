@@ -48,13 +48,14 @@ class EvaluatingRun(ScriptRun):
         self._require_loop("steps")
         return iter(())
 
-    def exchange(self, metrics: Mapping[str, Any]) -> None:
-        if self.started and not self._looping:  # the closing round
+    def exchange(self, metrics: Mapping[str, Any]) -> bool:
+        if self._has_left_loop():  # the closing round
             self._closed, self._reported = True, False
         else:
             self._require_loop("exchange")
         self._exchanged = True
         self._load()
+        return True
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
         """The next evaluation is that of another model, which the next item validates."""

@@ -23,6 +23,8 @@ class ScriptTask:
     """What the silo wants next.
 
     Attributes:
+        rounds: The job's cap, or 0 if it is unknown.
+        names: The tensors that an ``initial`` task asks for, if not all.
         digest: That of the task's model.
         saved: What the script has saved with the last committed round. Only its first task has it.
         metrics: The names that the job has declared.
@@ -35,6 +37,8 @@ class ScriptTask:
 
     kind: Literal["initial", "train", "evaluate", "finish"]
     round: int = 0
+    rounds: int = 0
+    names: Collection[str] = ()
     digest: bytes = b""
     saved: bytes = b""
     metrics: Collection[str] = ()
@@ -69,11 +73,12 @@ class ModelDescription(NamedTuple):
 
 
 class LoopReached(NamedTuple):
-    """The script has reached its loop, at ``place``."""
+    """The script has reached its loop, at ``place``. ``frozen`` has the digests of its frozen weights."""
 
     examples: int
     model: ModelDescription
     place: str
+    frozen: Mapping[str, str]
     has_trainer: bool = False
 
 
@@ -83,13 +88,17 @@ class NamedArray(NamedTuple):
 
 
 class Trained(NamedTuple):
-    """Follows a checkpoint and the trained tensors. ``planned`` is 0 if unknown. ``paused``: the time was up."""
+    """Follows a checkpoint and the trained tensors.
+
+    ``planned`` is 0 if unknown. ``paused``: the time was up. ``closing``: the tensors are from after the loop.
+    """
 
     metrics: Mapping[str, float]
     done: int
     planned: int
     paused: bool
     corrected: Collection[str]
+    closing: bool
 
 
 class Validated(NamedTuple):

@@ -25,6 +25,7 @@ from umbel.script.silo_link import SiloLink
 from umbel.script.weights import weights_of
 from umbel.sdk.loaders import length_of
 from umbel.sdk.pooled import Pooled
+from umbel.tensors import frozen
 
 T = TypeVar("T")
 
@@ -39,10 +40,25 @@ NOTICES = {
     "overwritten": "the script has changed the weights between two rounds, and a new global model has replaced them",
     "unsent": "the script has changed the weights after its last exchange, and the job's model lacks that change; "
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
+    "not closed": "the job has ended before its closing round, so its model lacks what the script has done after its "
+    "loop; leave room for that round in spec.rounds.total, and do without spec.rounds.stopWhen",
 }
 NO_CLOSING = (
     "{} needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK or "
     "Int4; remove it, and set spec.model.keep to get the best model"
+)
+LOW_CAP = "the script needs {0} rounds{1} unless it stops early, but spec.rounds.total is {2}; raise that to {0}"
+OWN_RESUME = (
+    "`rounds` has another number of items than before the restart, so epochs would be left out; in a job, loop over "
+    "all epochs, and leave the resuming to Umbel"
+)
+TWICE = (
+    "`exchange` is called twice for one item of `rounds`; call it once, and if the second call follows a `break`, give "
+    "`rounds` closing=True"
+)
+INSIDE_ROUND = (
+    "`report` is called inside a round of several items, so it is about the silo's own model; validate only at a "
+    "round's end, under `if script.exchange():`"
 )
 UNPUBLISHED = (
     "`report` returns NaN for {0}, since the job has published no value yet; check spec.evaluation.everyRounds, and "
@@ -60,7 +76,9 @@ class ScriptRun:
         self._looping = self._closed = False
         self._round = 0  # the one that is being trained; 0 between an exchange and the next top of a round
         self._item = self._last = -1  # the indices of the current item, and of the round's last one
+        self._length = math.inf  # the number of items
         self._done = self._planned = self._done_before_task = 0  # steps
+        self._sent_steps = 0  # those of the last update, which may be the optimizer's
         self._exchanged = self._reported = False  # in the current item
         self._cut = False  # the round is over without the rest of its steps
         self._resuming: bytes = b""  # the checkpoint, until its place is reached
@@ -74,8 +92,12 @@ class ScriptRun:
         if self.started:
             raise ScriptError("`rounds` is called a second time; put all phases of the training into one loop")
         self._weights, self._checkpoints = weights_of(model), KeptObjects(keep)
+        self._weights.check_optimizers(keep)
         self._start(examples)
-        first, length = self._resume() if self._silo.task.saved else 0, length_of(items) or math.inf
+        self._length = length = length_of(items) or math.inf
+        if length < math.inf:
+            self._check_cap(math.ceil(length / every) + bool(self.closes_by))
+        first = self._resume() if self._silo.task.saved else 0
         if self._resuming_at.closing:
             self._round = 0
             return self._restore()
@@ -88,6 +110,8 @@ class ScriptRun:
                     return self._notice("capped")
                 self._item, self._exchanged, self._reported = index, False, False
                 yield item
+                if self._closed:
+                    raise ScriptError(TWICE)
                 if not self._exchanged:
                     self.exchange({})
             if self._round:
@@ -123,29 +147,37 @@ class ScriptRun:
                     return
                 allowed = self._allowed_steps()
 
-    def exchange(self, metrics: Mapping[str, Any]) -> None:
-        if self.started and not (self._looping or self._closed):
-            return self._close(self._declared("exchange", metrics))
+    def exchange(self, metrics: Mapping[str, Any]) -> bool:
+        if self._has_left_loop() and not self._closed:
+            self._close(self._declared("exchange", metrics))
+            return True
         self._require_loop("exchange")
         if self._exchanged:
-            raise ScriptError("`exchange` is called twice for one item of `rounds`; call it once")
+            raise ScriptError(TWICE)
         self._exchanged = True
         if self._cut or self._item == self._last:
             self._end_round(self._declared("exchange", metrics))
+        return not self._round
+
+    def _has_left_loop(self) -> bool:
+        """For a call of `exchange`. `rounds` does not learn of a `break` while something, such as tqdm, holds it."""
+        return self.started and (not self._looping or (self._exchanged and bool(self.closes_by)))
 
     def report(self, examples: int, metrics: Mapping[str, Any]) -> dict[str, float]:
         if not self._closed:
             self._require_loop("report")
         if not self._exchanged:
             raise ScriptError("`report` comes before `exchange`, so it is about the silo's own model; exchange first")
+        if self._round:
+            raise ScriptError(INSIDE_ROUND)
         if self._reported:
             raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
         self._reported, silo = True, self._silo
         evaluated = Validated(examples, self._declared("report", metrics))
-        if not self._round and self._weights.digest() != self._as_loaded:
+        if self._weights.digest() != self._as_loaded:
             self._notice("other weights")
             self._answer_evaluations(Nothing())
-        elif not self._round:
+        else:
             self._answer_evaluations(evaluated)
         for name in metrics.keys() - silo.task.published.keys():
             silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
@@ -159,21 +191,24 @@ class ScriptRun:
         """The script has come to its end."""
         with contextlib.suppress(ScriptError):  # it may have taken the model apart
             if self._as_loaded and self._weights.digest() != self._as_loaded:
-                self._notice("unsent")
+                self._notice("not closed" if self._closed and self._silo.task.kind == "finish" else "unsent")
         self._silo.send(Nothing(ended=True))
 
     # ---- the start
 
     def _start(self, examples: int, *, has_trainer: bool = False) -> None:
         self.started, silo, description = True, self._silo, self._weights.description
-        silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), has_trainer))
+        digests = {name: frozen.digest(array) for name, array in self._weights.get(description.frozen)}
+        silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
         while silo.task.kind == "initial":
-            silo.answer(Nothing(), self._weights.get(description.shapes))
+            silo.answer(Nothing(), self._weights.get(silo.task.names or description.shapes))
 
     def _resume(self) -> int:
         """Returns the index of the item in which the checkpoint was made."""
         self._resuming, self._round, self._cut = self._silo.task.saved, -1, True
         self._resuming_at = self._checkpoints.prepare(self._resuming)
+        if self._resuming_at.length != self._length:
+            raise ScriptError(OWN_RESUME)
         self._last = self._resuming_at.last
         self._notice("resumed")
         return self._resuming_at.item
@@ -224,7 +259,7 @@ class ScriptRun:
     def _pause(self) -> bool:
         """Sends the work so far. Returns whether the round is attempted again, so that the training goes on."""
         while self._send({}, paused=True):
-            if not 0 < self._silo.task.most_steps <= self._done:
+            if not 0 < self._silo.task.most_steps <= self._sent_steps:
                 self._done_before_task = self._done
                 return True
         self._cut = True
@@ -247,10 +282,8 @@ class ScriptRun:
         if not self._round:  # otherwise the script has left its loop in the middle of a round
             if not silo.task.plain_mean:  # even if this run could do without, so that a short trial finds it
                 raise ScriptError(NO_CLOSING.format("`exchange` after the loop"))
-            if not self._loaded or self._weights.digest() == self._as_loaded:
+            if not (self._loaded and self._next_training()):  # unchanged weights are sent too: they belong in the mean
                 return
-            if not self._next_training():
-                return self._notice("capped")
             self._round, self._done, self._cut, self._is_watched = silo.task.round, 0, False, False
         self._end_round(metrics)
 
@@ -266,17 +299,23 @@ class ScriptRun:
                 silo.send(remark)
             done, planned = steps, planned and max(steps + paused, round(planned * steps / done))
         self._save(paused=paused)
-        silo.answer(Trained(metrics, done, planned, paused, corrected), self._weights.get())
+        self._sent_steps = done
+        silo.answer(Trained(metrics, done, planned, paused, corrected, self._closed), self._weights.get())
         return silo.task.kind == "train" and silo.task.round == self._round
 
     def _save(self, *, paused: bool) -> None:
-        self._checkpoints.save(LoopPosition(self._item, self._last, paused, self._closed), self._silo.send)
+        position = LoopPosition(self._item, self._last, paused, self._closed, self._length)
+        self._checkpoints.save(position, self._silo.send)
 
     def _load(self) -> None:
         self._weights.set(self._silo.fetch(MODEL))
         self._loaded, self._as_loaded = self._silo.task.digest, self._weights.digest()
 
     # ---- checks
+
+    def _check_cap(self, needed: int) -> None:
+        if 0 < (cap := self._silo.task.rounds) < needed:
+            self._silo.remark("low cap", LOW_CAP.format(needed, " with its closing round" * bool(self.closes_by), cap))
 
     def _require_loop(self, function: str) -> None:
         if not self._looping:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
 
 import torch
 
@@ -58,6 +59,16 @@ class TorchWeights(Weights):
         tensors = self._tensors()
         for name, array in arrays:
             tensors[name].detach().copy_(as_received(array, tensors[name]))
+
+    def check_optimizers(self, objects: Iterable[Any]) -> None:
+        known = set(self._module.parameters())
+        for group in (group for optimizer in objects for group in getattr(optimizer, "param_groups", ())):
+            for tensor in (tensor for tensor in group["params"] if tensor.requires_grad and tensor not in known):
+                raise ScriptError(
+                    f"an optimizer trains a tensor of shape {tuple(tensor.shape)} outside the model, such as the head "
+                    "of a loss, which would differ between the silos; make its module an attribute of the model, and "
+                    "name it in spec.model.localParameters if it should stay in the silo"
+                )
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
         tensors = self._tensors()

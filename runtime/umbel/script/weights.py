@@ -14,6 +14,7 @@ import xxhash
 from umbel.script.errors import ScriptError
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.sdk.reported_metrics import Remark
+from umbel.tensors.layout import is_float
 
 Named = Iterable[tuple[str, Any]]
 
@@ -29,7 +30,7 @@ class Weights(ABC):
     """The tensors of a script's model. ``description`` has their names and shapes at the start of the loop."""
 
     description: ModelDescription
-    _names: Collection[str] = ()  # those of the job's model
+    _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name
 
     @abstractmethod
     def _get(self, names: Collection[str]) -> Named: ...
@@ -38,25 +39,31 @@ class Weights(ABC):
     def _set(self, arrays: Named) -> None: ...
 
     def get(self, names: Collection[str] = ()) -> Iterator[tuple[str, Any]]:
-        """Yields these tensors, or else those of the job's model. Raises ScriptError if a shape has changed."""
-        for name, array in self._get(names or self._names):
+        """Yields these tensors, or else those of the job's model. Raises ScriptError if one no longer fits it."""
+        for name, array in self._get(names or self._dtypes):
             if array.shape != (first := self.description.shapes[name]):
                 raise ScriptError(f"{name!r} has changed its shape from {first} to {array.shape}; keep the first shape")
+            if is_float(array.dtype) != is_float(dtype := self._dtypes.get(name, array.dtype)):
+                remedy = "give it one type from the start, as with 0.0 in place of 0"
+                raise ScriptError(f"{name!r} is {array.dtype}, but {dtype} in the job's model; {remedy}")
             yield name, array
 
     def set(self, arrays: Named) -> None:
-        names: list[str] = []
+        dtypes: dict[str, np.dtype[Any]] = {}
 
         def noted() -> Named:
             for name, array in arrays:
-                names.append(name)
+                dtypes[name] = array.dtype
                 yield name, array
 
         self._set(noted())
-        self._names = sorted(names)
+        self._dtypes = dict(sorted(dtypes.items()))
 
     def digest(self, names: Collection[str] = ()) -> bytes:
         return digest_of(self.get(names))
+
+    def check_optimizers(self, objects: Iterable[Any]) -> None:  # noqa: B027  # only torch's can be read
+        """Raises ScriptError if an optimizer among these objects trains a tensor that the model lacks."""
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
         """Adds the strategy's terms to the gradients of the optimizers' steps, and counts these."""

@@ -159,6 +159,12 @@ class Batches(Generic[Batch]):
         else:
             setattr(self._loader, name, value)
 
+    def __delattr__(self, name: str) -> None:
+        if name in vars(self):
+            object.__delattr__(self, name)
+        else:
+            delattr(self._loader, name)
+
     def __bool__(self) -> bool:
         return length_of(self._source) != 0
 

@@ -21,6 +21,11 @@ def is_whole(loader: Any) -> bool:
     return isinstance(loader, WholeDataset | Mapping) or hasattr(loader, "columns")
 
 
+def is_iterator(loader: Any) -> bool:
+    """Whether a loop goes on where the last one has stopped. A loader may have ``__next__`` and yet start again."""
+    return isinstance(loader, Iterator) and iter(loader) is loader
+
+
 def length_of(loader: Iterable[Any]) -> int | None:
     """Returns the loader's length in steps, or None if it is unknown. The ``__len__`` of a DataLoader over a stream
     raises TypeError."""

@@ -64,6 +64,7 @@ class Progress:
     share: float = 1.0  # of the planned steps, after which ``ask`` says yes; a script's process cannot call that
     most_steps: int = 0  # the same as a number of steps, if not 0
     resumed: bool = False  # the job's script has resumed from a checkpoint
+    closing: bool = False  # it has sent its weights after its loop
     stops_early: bool | None = None  # as the user has declared it: the training may end before its plan
     cut: bool = False  # steps were left out because of the deadline
     doubtful: bool = False  # the loop was seen to depart from the plan

@@ -250,6 +250,7 @@ class Simulator:
             scalars,
             place in trained.cut_short,
             place in trained.resumed,
+            place in trained.closing,
         )
         self._arriving = trained.states[place]
         columns = trained.columns.get(place, ())

@@ -43,7 +43,8 @@ for epoch in script.rounds(epochs, model, examples=len(train), keep=keep, every=
         script.report(len(held_out), loss=0.0)
     if args.slip == "shape":
         model["w"] = np.zeros(5)
-    script.exchange()
+    if not script.exchange():
+        continue
     if args.slip == "other weights":
         model["w"] = model["w"] + 1
     scores = held_out[:, :3] @ model["w"]

@@ -78,3 +78,22 @@ def test_the_batches_of_a_stream_are_true_and_pass_on_an_assignment() -> None:
     seen: list[int] = []
     fit(client(train, loader := Stream(), None), 1)
     assert (seen, loader.scale) == ([10, 20], 10)
+
+
+def test_the_batches_pass_on_a_deletion() -> None:
+    def train(model: Any, batches: Any) -> None:
+        batches.scale = 10
+        del batches.scale
+        seen.extend(batches)
+
+    seen: list[int] = []
+    fit(client(train, Stream(), None), 1)
+    assert seen == [1, 2]
+
+
+def test_a_loader_with_next_that_starts_again_needs_no_steps() -> None:
+    class Peekable(Stream):
+        def __next__(self) -> int:
+            return 1
+
+    assert fit(client(lambda model, batches: list(batches), Peekable(), None), 1) == 2

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import runpy
+import signal
 import sys
 import traceback
+from collections.abc import Callable
 from multiprocessing.connection import Connection
 
 from umbel import script
@@ -24,6 +27,7 @@ NO_LOOP = (
     "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
     "the script's own process, not in ranks that it starts"
 )
+ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
 def main() -> int:
@@ -35,6 +39,7 @@ def main() -> int:
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
+    ending_signal = _record_signals()
     try:
         if place:
             from umbel.script.ranks import RankLink  # imports torch
@@ -49,11 +54,34 @@ def main() -> int:
         if not isinstance(error, SystemExit) or error.code:
             silo.send(_failed(error, os.path.basename(file)))
             return 1
+    if received := ending_signal():
+        silo.send(EndedBadly(f"{os.path.basename(file)} has ended after the signal {received}", False, CODE, ""))
+        return 1
     if (run := script._run) is None or not run.started:  # `attach` replaces it
         silo.send(EndedBadly(NO_LOOP.format(os.path.basename(file)), True, CODE, ""))
         return 1
     run.end()
     return 0
+
+
+def _record_signals() -> Callable[[], str]:
+    """Returns a function that names a signal by which the script was told to end, if there was one.
+
+    A script's handler may leave the loop, or exit with 0, as Lightning's does. That script has not finished.
+    """
+    reader, writer = os.pipe()
+    os.set_blocking(reader, False)
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    os.register_at_fork(after_in_child=lambda: signal.set_wakeup_fd(-1))
+
+    def received() -> str:
+        numbers = b""
+        with contextlib.suppress(BlockingIOError):
+            numbers = os.read(reader, 2**20)
+        return next((ending.name for ending in ENDING_SIGNALS if ending in numbers), "")
+
+    return received
 
 
 def _failed(error: BaseException, name: str) -> EndedBadly:

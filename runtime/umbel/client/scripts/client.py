@@ -6,6 +6,7 @@ import contextlib
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -14,6 +15,7 @@ import numpy as np
 
 from umbel.client.scripts.process import ScriptProcess
 from umbel.common.script_command import DATA, ScriptCommand
+from umbel.core.caller import NARROWED
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.script.messages import CORRECTION, MODEL, Answer, LoopReached, RankPlace, ScriptTask, Trained, Validated
@@ -22,6 +24,7 @@ from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Uns
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress
+from umbel.tensors.layout import is_float, matches
 
 SAVED = "umbel/script"  # the checkpoint's name in ctx.state
 
@@ -52,6 +55,7 @@ class ScriptClient(Client):
         self._untold: tuple[Remark, ...] = ()  # those of an evaluation are passed on with the next training
         self._version = -1  # the newest one that the process has got
         self._resumed = False
+        self._first_private: dict[str, Any] = {}  # as the script has made them, until a round of it is committed
 
     def close(self) -> None:
         if self._process is not None:
@@ -100,7 +104,7 @@ class ScriptClient(Client):
         terms.used, terms.corrected = True, set(trained.corrected)
         if trained.done or trained.paused:
             progress.report(trained.done, trained.planned or None)
-        progress.stopped, progress.resumed = trained.paused, self._resumed
+        progress.stopped, progress.resumed, progress.closing = trained.paused, self._resumed, trained.closing
         ctx.state[SAVED] = np.frombuffer(self._running(ctx).saved, np.uint8)
         if self.restarts:
             self.close()
@@ -115,7 +119,7 @@ class ScriptClient(Client):
 
     def finished(self, parameters: dict[str, Any], ctx: Context) -> None:
         """Lets a script that still waits, as one that was absent at the end, leave its loop and run to its end."""
-        self._ask(ScriptTask("finish"), parameters, ctx)
+        self._ask(ScriptTask("finish", plain_mean=True), parameters, ctx)  # a real silo is told no strategy here
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
         version = ctx.round - (task.kind == "train")
@@ -129,16 +133,28 @@ class ScriptClient(Client):
             process = self._running(ctx, saved)
             if self._version < 0:
                 _check_layout(process.started, parameters)
+                _check_frozen(process.started, dict(ctx._job.model.frozen))
+            self._use_own_private(process, parameters, ctx)
             if saved and not process.started.has_trainer:
                 task = replace(task, saved=saved[SAVED].tobytes())
             self._version, self._resumed = version, self._resumed or bool(saved)
-            task = replace(task, round=ctx.round, digest=digest_of(parameters.items()), plain_mean=_is_plain_mean(ctx))
+            task = replace(task, round=ctx.round, rounds=ctx.rounds, digest=digest_of(parameters.items()))
+            task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx))
             task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
             tensors = {MODEL: parameters, CORRECTION: ctx._terms.correction or {}}
-            return process.ask(task, tensors, lambda name, array: _take(parameters[name], array), ctx._progress)
+            return process.ask(task, tensors, partial(_take, parameters, process.started, ctx), ctx._progress)
         except BaseException:
             self.close()
             raise
+
+    def _use_own_private(self, process: ScriptProcess, parameters: dict[str, Any], ctx: Context) -> None:
+        """Replaces the private tensors of `initial`, which are the sample's, with those of this silo's script."""
+        if SAVED in ctx.state:
+            self._first_private = {}
+        elif self._version < 0 and (names := [name for name in parameters if matches(name, ctx._local_parameters)]):
+            process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, Progress())
+        for name, array in self._first_private.items():
+            np.copyto(parameters[name], array, casting="unsafe")
 
     def _running(self, ctx: Context, saved: Mapping[str, Any] | None = None) -> ScriptProcess:
         if self._process is None:
@@ -172,7 +188,11 @@ def _place(ctx: Context) -> RankPlace:
     return RankPlace(ctx.rank, ctx.world_size, device, address.hostname or "", address.port or 0)
 
 
-def _take(into: Any, array: Any) -> None:
+def _take(parameters: Mapping[str, Any], started: LoopReached, ctx: Context, name: str, array: Any) -> None:
+    """The script's process has checked that both are integers, or neither."""
+    into = parameters[name]
+    if is_float(array.dtype) and array.itemsize == 2 < into.itemsize and name not in started.model.buffers:
+        ctx._progress.remarks += (Remark(NARROWED, f"{name!r} {NARROWED}"),)
     np.copyto(into, array, casting="unsafe")
 
 
@@ -185,6 +205,15 @@ def _is_plain_mean(ctx: Context) -> bool:
     """Whether the next model is the weighted mean of the silos' weights."""
     whole_step = ctx.strategy_parameters.get("serverLearningRate", 1) == 1
     return rules.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not ctx._job.keeps_residuals
+
+
+def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
+    """Raises Unsuitable if the script's frozen weights, which do not travel, are not those of the server."""
+    if other := [name for name, digest in digests.items() if started.frozen.get(name) != digest]:
+        raise Unsuitable(
+            f"{started.place}: the frozen weights of this silo are not those of the server ({len(other)} of "
+            f"{len(digests)} differ, {other[0]!r} first); load the same ones everywhere, or seed before you make them"
+        )
 
 
 def _check_layout(started: LoopReached, parameters: Mapping[str, Any]) -> None:

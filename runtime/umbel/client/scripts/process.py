@@ -7,11 +7,12 @@ import os
 import subprocess
 import sys
 import tempfile
+import threading
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from multiprocessing import Pipe
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from umbel.client.environment import workdir
 from umbel.common import lifeline
@@ -43,7 +44,7 @@ class ScriptProcess:
     Args:
         command: The script's file, and its arguments.
         paths: Folders for its import path.
-        folder: Where its working directory is. With None, all that it writes is thrown away.
+        folder: Where its working directory is. With None, all that it writes is thrown away, unless it fails.
         logged: Its output goes to a file in that folder.
         data: What `umbel.script.data` returns.
         role: What `umbel.script.role` returns.
@@ -67,9 +68,11 @@ class ScriptProcess:
         self.ended = False
         self.saved = bytearray()  # the checkpoint that came with the last answer
         self._name = os.path.basename(command[0])
+        self._failed = threading.Event()
         held = contextlib.ExitStack()
         self.close = weakref.finalize(self, held.close)
         output = held.enter_context((folder / LOG).open("ab")) if folder and logged else None
+        errors = output if folder else held.enter_context(_shown_on_failure(self._failed))
         own = folder or Path(held.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
         directory = held.enter_context(workdir.for_child(own, shared=folder is not None, alone=not place))
         self._connection, theirs = Pipe()
@@ -80,7 +83,7 @@ class ScriptProcess:
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.DEVNULL,
                 stdout=output if folder else subprocess.DEVNULL,
-                stderr=output,
+                stderr=errors,
                 env={**os.environ, lifeline.VARIABLE: str(os.getpid())},
             )
         held.callback(self._process.wait)
@@ -134,10 +137,12 @@ class ScriptProcess:
                     self._connection.send(None)
             return message
         except (EOFError, ConnectionError):
+            self._failed.set()
             how = describe_end(self._process.wait())
             self.close()
             raise _described(ScriptFailed(f"{self._name} {how}"), MEMORY if how == KILLED else CODE, "") from None
         except BaseException:
+            self._failed.set()
             self.close()
             raise
 
@@ -148,6 +153,16 @@ class ScriptProcess:
             if not progress.stopped and progress.stop_here():
                 self._connection.send(STOP)
         return self._connection.recv()
+
+
+@contextlib.contextmanager
+def _shown_on_failure(failed: threading.Event) -> Iterator[IO[str]]:
+    """Yields a file for the script's stderr, whose warnings and progress bars would clutter the job's own output."""
+    with tempfile.TemporaryFile("w+", errors="replace") as file:
+        yield file
+        if failed.is_set():
+            file.seek(0)
+            sys.stderr.write(file.read())
 
 
 def _described(error: Exception, reason: str, exception: str) -> Exception:

@@ -102,6 +102,7 @@ class TrainingReply:
     cut_short: bool = False
     columns: Sequence[str] = ()
     resumed: bool = False
+    closing: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches, epochs_of
 from umbel.sdk.context import Context
-from umbel.sdk.loaders import length_of, passes_of
+from umbel.sdk.loaders import is_iterator, length_of, passes_of
 from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
 from umbel.sdk.reported_metrics import Remark, with_declared_names
 from umbel.sdk.steps import TimeUp
@@ -197,7 +197,7 @@ class Adapter(Client):
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
         ctx = self._same_context(ctx)
-        if isinstance(batches := self._examples.train(ctx), Iterator):
+        if is_iterator(batches := self._examples.train(ctx)):
             raise Unsupported("the strategy asks for the training loss, which endless batches do not have; use a list")
         measured = by_name(self._measure(parameters, ctx._seeded(batches), ctx))
         measured = with_declared_names(measured, ["loss"], "evaluate")
@@ -211,7 +211,7 @@ class Adapter(Client):
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
         count, steps = self._length(ctx)
-        if not isinstance(loader, Iterator):
+        if not is_iterator(loader):
             return ctx.epochs(loader, count, steps=steps)
         if steps is None:
             raise TypeError(ITERATOR)

@@ -6,6 +6,7 @@ It simulates a few rounds twice, the second time with a restart of every script 
 from __future__ import annotations
 
 import contextlib
+import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -41,6 +42,7 @@ def _simulated(job: FederatedJob, folder: Path, data: Mapping[str, Path], restar
     app, faults = load(job.spec.app.reference, [str(folder)]), list[str]()
     assert isinstance(app, ScriptClient)
     app.restarts = restarts
+    print(f"--try-restart: simulating {ROUNDS} rounds {'with' if restarts else 'without'} restarts", file=sys.stderr)
     with tempfile.TemporaryDirectory(prefix="umbel-trial-") as scratch:
         simulator = create_simulator(app, plan, Path(scratch), faults.append)
         with contextlib.closing(simulator.clients):

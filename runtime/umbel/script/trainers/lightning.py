@@ -108,7 +108,8 @@ class LightningRounds(LightningValidations):
         if trainer.val_dataloaders is not None:
             self._held_out(trainer)  # if it cannot be counted, say so now
         examples = self._run.count("examples", _countable(trainer.train_dataloader))
-        self._run.start(TorchWeights(module), examples, sorted(monitored), keep=[Trainable(module)])
+        (weights := TorchWeights(module)).check_optimizers(trainer.optimizers)
+        self._run.start(weights, examples, sorted(monitored), keep=[Trainable(module)])
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         if self._run.resumed:  # Lightning takes the epoch before the checkpoint for unfinished

@@ -29,6 +29,7 @@ from umbel.script.weights import Weights
 UNSENT = -1  # in place of the number of a round that is repeated after a restart, or begun after the job's end
 PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
+CLOSED = "the trainer's best or averaged weights have taken the job's one closing round; remove this `exchange`"
 NO_CLOSING = (
     "the trainer has changed the weights at its end, and the job's model lacks that change, since its strategy is no "
     "plain mean; set spec.model.keep to get the best model"
@@ -72,7 +73,7 @@ class TrainerRun(ScriptRun):
 
     @contextlib.contextmanager
     def fitting(self, method: str) -> Iterator[None]:
-        """Surrounds the trainer's one call of ``method``, and adds a closing round if that has changed the weights."""
+        """Surrounds the trainer's one call of ``method``, and adds a closing round if that may change the weights."""
         if self.started:
             raise ScriptError(f"`{method}` is called a second time; put all phases of the training into one call")
         self._unpack()
@@ -87,7 +88,7 @@ class TrainerRun(ScriptRun):
             self._watching.close()
         if self.tests or self._resuming_at.closing:
             return self._load()
-        if self._loaded and self._weights.digest() != self._as_loaded:
+        if self._loaded and (self.closes_by or self._weights.digest() != self._as_loaded):
             if not self._silo.task.plain_mean:
                 self._silo.remark("unsent", NO_CLOSING)
             else:
@@ -122,6 +123,7 @@ class TrainerRun(ScriptRun):
     def start(self, weights: Weights, examples: int, monitored: Iterable[str] = (), keep: Sequence[Any] = ()) -> None:
         """Waits for the first task. ``monitored``: the metrics from which the trainer decides something."""
         self._weights, self._kept = weights, KeptObjects([*self._keep, *keep])
+        weights.check_optimizers(self._keep)
         self._start(examples, has_trainer=True)
         for key in monitored:
             if not self._job_name(key):
@@ -169,11 +171,14 @@ class TrainerRun(ScriptRun):
             self._cut, self._exchanged = self._cut or self._round == UNSENT, True
             self._end_round({})
 
-    def exchange(self, metrics: Mapping[str, Any]) -> None:
+    def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._looping or not self.started:
             raise ScriptError("`exchange` is called before the trainer's end; `attach` exchanges by itself until then")
-        if not self.tests:
+        if self._closed and self._silo.task.kind != "finish" and self._weights.digest() != self._as_loaded:
+            raise ScriptError(CLOSED)
+        if not (self.tests or self._closed):
             self._close(self._declared("exchange", metrics))
+        return True
 
     # ---- its validation
 

@@ -81,7 +81,8 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         run.closes_by = "load_best_model_at_end" if args.load_best_model_at_end else ""
         best = args.metric_for_best_model
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
-        run.start(TorchWeights(trainer.model), run.count("examples", trainer.train_dataset), monitored)
+        (weights := TorchWeights(trainer.model)).check_optimizers([trainer.optimizer])
+        run.start(weights, run.count("examples", trainer.train_dataset), monitored)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
         if self._run.training:

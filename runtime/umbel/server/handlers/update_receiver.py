@@ -168,7 +168,9 @@ class UpdateReceiver:
         def counted() -> None:
             self._traffic.residences.append(self._clock() - update.since)
 
-        event = ev.UpdateArrived(upload.silo, *upload.token, 0, 0, False, 0.0, {}, resumed=header.resumed)
+        event = ev.UpdateArrived(
+            upload.silo, *upload.token, 0, 0, False, 0.0, {}, False, header.resumed, header.closing
+        )
         arrival = Arrival(event, update.buffer, columns=tuple(header.columns))
         await self._driver.ready_for(arrival.event)
         upload.decided = True
@@ -199,6 +201,7 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         steps_planned=header.steps_planned,
         cut_short=header.cut_short,
         resumed=header.resumed,
+        closing=header.closing,
         gradients=header.gradients,
         norm=norm,
         scalars=dict(header.scalars),
