@@ -139,6 +139,8 @@ nav:
       - reference/direct.md
       - reference/slurm.md
       - reference/prometheus.md
+      - reference/threats.md
+      - reference/analysis.md
       - reference/exact-results.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md

@@ -30,6 +30,58 @@ def test_the_first_client_is_the_example_for_pytorch() -> None:
     assert first("python", "train/writing-a-client.md") == example.partition("\n\n")[2]
 
 
+def test_the_client_for_dp_sgd_is_the_example() -> None:
+    """tests/examples/test_dp_sgd.py runs that example."""
+    example = (ROOT / "examples/dp-sgd/client.py").read_text("utf-8")
+    assert first("python", "privacy/dp-sgd.md") == example.partition("\n\n")[2]
+
+
+@pytest.mark.parametrize(
+    ("page", "example"), [("privacy/dp-sgd.md", "dp-sgd/job.yaml"), ("analyze/trees.md", "analysis/trees.yaml")]
+)
+def test_the_first_manifest_is_the_example(page: str, example: str) -> None:
+    """tests/examples runs these examples."""
+    assert yaml.safe_load(first("yaml", page)) == yaml.safe_load((ROOT / "examples" / example).read_text("utf-8"))
+
+
+@pytest.mark.process
+def test_the_masked_job_gives_the_model_of_the_plain_one(tmp_path: Path) -> None:
+    for module in SYNTHETIC.glob("*.py"):
+        shutil.copy(module, tmp_path)
+    manifest = yaml.safe_load(first("yaml", "privacy/secure-aggregation.md"))
+    (tmp_path / "masked.yaml").write_text(yaml.safe_dump(manifest))
+    del manifest["spec"]["privacy"]["secureAggregation"]
+    (tmp_path / "plain.yaml").write_text(yaml.safe_dump(manifest))
+    masked = api.run(tmp_path / "masked.yaml", out=tmp_path / "masked", quiet=True)
+    plain = api.simulate(tmp_path / "plain.yaml", out=tmp_path / "plain", quiet=True)
+    assert masked.outcome == "Complete"
+    for name, array in plain.model.items():
+        np.testing.assert_allclose(masked.model[name], array, atol=1e-5, err_msg=name)
+
+
+@pytest.mark.frameworks
+@pytest.mark.filterwarnings("default")
+def test_the_language_model_is_fine_tuned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a tiny model, few steps and one rank. tests/process/parallel shards a `Trainer` over two."""
+    from tokenizers import Tokenizer, models, pre_tokenizers
+    from transformers import GPT2Config, GPT2LMHeadModel, PreTrainedTokenizerFast
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HF_HUB_DISABLE_TELEMETRY", "1")
+    words = Tokenizer(models.WordLevel({word: number for number, word in enumerate("eabcd")}, "e"))
+    words.pre_tokenizer = pre_tokenizers.Whitespace()
+    PreTrainedTokenizerFast(tokenizer_object=words, eos_token="e").save_pretrained("base")
+    base = GPT2LMHeadModel(GPT2Config(vocab_size=5, n_embd=8, n_layer=1, n_head=1, bos_token_id=0, eos_token_id=0))
+    base.save_pretrained("base")
+    page = "train/large-models.md"
+    Path("client.py").write_text(first("python", page).replace("max_steps=100", "max_steps=2"))
+    Path("job.yaml").write_text(first("yaml", page).replace("total: 10", "total: 2"))
+    Path("text.txt").write_text("a b c d\na b c\n" * 40)
+    data = dict.fromkeys(("north", "south", "west"), tmp_path / "text.txt")
+    before, after = api.simulate(tmp_path, data=data, out=tmp_path / "run", quiet=True).history
+    assert after["loss"] < before["loss"]
+
+
 def test_the_strategy_limits_each_step(tmp_path: Path) -> None:
     for module in SYNTHETIC.glob("*.py"):
         shutil.copy(module, tmp_path)
