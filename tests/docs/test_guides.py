@@ -64,13 +64,14 @@ def test_the_masked_job_gives_the_model_of_the_plain_one(tmp_path: Path) -> None
 def test_the_language_model_is_fine_tuned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a tiny model, few steps and one rank. tests/process/parallel shards a `Trainer` over two."""
     from tokenizers import Tokenizer, models, pre_tokenizers
-    from transformers import GPT2Config, GPT2LMHeadModel, PreTrainedTokenizerFast
+    from transformers import GPT2Config, GPT2LMHeadModel, PreTrainedTokenizerFast, set_seed
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HF_HUB_DISABLE_TELEMETRY", "1")
     words = Tokenizer(models.WordLevel({word: number for number, word in enumerate("eabcd")}, "e"))
     words.pre_tokenizer = pre_tokenizers.Whitespace()
     PreTrainedTokenizerFast(tokenizer_object=words, eos_token="e").save_pretrained("base")
+    set_seed(0)
     base = GPT2LMHeadModel(GPT2Config(vocab_size=5, n_embd=8, n_layer=1, n_head=1, bos_token_id=0, eos_token_id=0))
     base.save_pretrained("base")
     page = "train/large-models.md"
