@@ -161,16 +161,17 @@ def test_a_number_that_begins_as_an_integer_is_not_truncated() -> None:
 def test_optimizers_are_named_in_keep_and_train_only_the_model() -> None:
     import torch
 
-    model, head = torch.nn.Linear(1, 1), torch.nn.Linear(1, 3)
+    model, head = torch.nn.Sequential(torch.nn.Linear(1, 1)), torch.nn.Linear(1, 3)
     optimizer = torch.optim.SGD([*model.parameters(), *head.parameters()])
     for keep in ([[optimizer]], [{"parts": (model,)}], [[*model.parameters()]]):
         with pytest.raises(ScriptError, match="name it in `keep` itself"):
             KeptObjects(keep)
     KeptObjects([optimizer, {"best": model.state_dict()}])
-    with pytest.raises(ScriptError, match=r"trains a tensor of shape \(3, 1\) outside the model"):
+    with pytest.raises(ScriptError, match=r"trains a tensor of shape \(3, 1\) outside the model.*its first layer"):
         weights_of(model).check_optimizers([{}, optimizer])
-    model.head = head
+    model[0].head = head
     weights_of(model).check_optimizers([{}, optimizer])
+    assert model(torch.ones(1)).shape == (1,)
 
 
 def test_private_tensors_start_as_each_script_has_made_them(tmp_path: Path, capfd) -> None:

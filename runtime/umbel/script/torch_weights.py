@@ -66,8 +66,9 @@ class TorchWeights(Weights):
             for tensor in (tensor for tensor in group["params"] if tensor.requires_grad and tensor not in known):
                 raise ScriptError(
                     f"an optimizer trains a tensor of shape {tuple(tensor.shape)} outside the model, such as the head "
-                    "of a loss, which would differ between the silos; make its module an attribute of the model, and "
-                    "name it in spec.model.localParameters if it should stay in the silo"
+                    "of a loss, which would differ between the silos; make its module an attribute of the model (of "
+                    "its first layer, if the model is a Sequential or a SentenceTransformer), and name it in "
+                    "spec.model.localParameters if it should stay in the silo"
                 )
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
