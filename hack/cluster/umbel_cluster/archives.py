@@ -79,7 +79,7 @@ def read(archive: tarfile.TarFile, digest: str) -> IO[bytes]:
     return content
 
 
-def of_program(path: Path, reference: str, program: Path) -> Path:
+def of_program(path: Path, reference: str, program: Path, *arguments: str) -> Path:
     """Writes an image that contains one static program."""
     layer = path.with_suffix(".layer")
     with tarfile.open(layer, "w") as tar:
@@ -89,7 +89,7 @@ def of_program(path: Path, reference: str, program: Path) -> Path:
         info.mode = 0o755
         with program.open("rb") as content:
             tar.addfile(info, content)
-    write(path, reference, layer, {"Entrypoint": [f"/{program.name}"], "User": "65534:65534"})
+    write(path, reference, layer, {"Entrypoint": [f"/{program.name}", *arguments], "User": "65534:65534"})
     layer.unlink()
     return path
 

@@ -9,10 +9,11 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from . import cgroups, layout, network, plane, removal, supervisor
+from . import cgroups, layout, linux, network, plane, removal, supervisor
 from .layout import Layout
 from .node import ctr, import_image
 from .pki import Authority
@@ -49,6 +50,25 @@ class Cluster:
         """Starts a process in the cluster's network. It dies with the calling thread."""
         return subprocess.Popen(self.inside(mortal([str(arg) for arg in argv])), **options)
 
+    def listen(self, port: int) -> socket.socket:
+        """Returns a socket at the node's address, by which a process on the host can serve the cluster's pods."""
+
+        def inside() -> socket.socket:
+            linux.enter_network(self._first)
+            return socket.create_server((self.node_ip, port))
+
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(inside).result()
+
+    def cut_off(self) -> None:
+        """Removes the links to all other clusters."""
+        network.disconnect(self._first)
+
+    def enforce_policies(self) -> None:
+        """Enforces NetworkPolicies from now on. The rules last as long as the cluster."""
+        command = [built("policies") / "policies", self.kubeconfig_inside, self.node, self._layout.services]
+        self._ask("add", "policies", *map(str, command))
+
     def forward(self, address: str, port: int) -> int:
         """Returns a port of the host's loopback that leads to an address in the cluster, for as long as that runs."""
         note = self.folder / f"forwarded-{address}-{port}"
@@ -57,7 +77,8 @@ class Cluster:
             enter = [installed("nsenter"), f"--target={self._first}", "--net", "--pid", "--"]
             with socket.create_server(("127.0.0.1", free_port())) as listener:
                 forward = [sys.executable, "-m", "umbel_cluster.forward", str(listener.fileno()), address, str(port)]
-                _detached([*enter, *forward], listener.fileno(), stderr=subprocess.DEVNULL)
+                process = _detached([*enter, *forward], listener.fileno(), stderr=subprocess.DEVNULL)
+                process.returncode = 0  # as in `up`
                 note.write_text(str(listener.getsockname()[1]))
         return int(note.read_text())
 
@@ -115,7 +136,7 @@ def up(name: str, *, mortal: bool = False) -> Cluster:
     """Returns a ready cluster, and starts it unless it is running. A mortal one ends with the calling thread."""
     if os.geteuid() != 0:
         raise ClusterError("a Kubernetes node needs root: sudo make cluster")
-    for needed in ("kubernetes", "coredns", "pause"):
+    for needed in ("kubernetes", "coredns"):
         built(needed)
     with supervisor.locked():
         found = layout.load(name)

@@ -46,7 +46,7 @@ def run(layout: Layout, listeners: Listeners, ready: Callable[[], None]) -> None
     volumes.start(cluster.plane.client, layout.folder / "volumes")
     ready()
     threading.Thread(target=reap, args=(cluster.components,), name="reap", daemon=True).start()
-    obey(control, {"kill": cluster.kill, "start": cluster.start_one, "pid": cluster.pid})
+    obey(control, {"kill": cluster.kill, "start": cluster.start_one, "add": cluster.add, "pid": cluster.pid})
 
 
 class Inside:
@@ -93,6 +93,10 @@ class Inside:
             self.plane.start_api()
         else:
             self.components.start(component)
+
+    def add(self, component: str, *command: str) -> None:
+        self.components.commands[component] = list(command)
+        self.components.start(component)
 
     def pid(self, component: str) -> int:
         return self.components.running[component].pid

@@ -24,6 +24,12 @@ def forget_process_namespace() -> None:
     os.close(own)
 
 
+def enter_network(pid: int) -> None:
+    """Moves the calling thread into the network namespace of `pid`."""
+    with open(f"/proc/{pid}/ns/net") as namespace:
+        _check(_libc.setns(namespace.fileno(), CLONE_NEWNET), "setns")
+
+
 def mount(source: str, target: Path, kind: str = "", flags: int = 0, data: str = "") -> None:
     done = _libc.mount(source.encode(), bytes(target), kind.encode(), ctypes.c_ulong(flags), data.encode())
     _check(done, f"mount {kind or source} at {target}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -44,6 +45,12 @@ def connect(own: Layout, own_pid: int, other: Layout, other_pid: int) -> None:
     for pid, device, here, there in (own_pid, mine, own, other), (other_pid, theirs, other, own):
         _run("ip", "link", "set", device, "up", inside=pid)
         _run("ip", "route", "add", f"{there.node_ip}/32", "dev", device, "src", here.node_ip, inside=pid)
+
+
+def disconnect(pid: int) -> None:
+    """Runs on the host. Deletes the links of the namespace of `pid` to other clusters."""
+    for device in re.findall(r"\bpeer\d+", Path(f"/proc/{pid}/net/dev").read_text()):
+        _run("ip", "link", "delete", device, inside=pid)
 
 
 def has(pid: int) -> bool:

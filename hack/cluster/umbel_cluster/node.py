@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import subprocess
 from pathlib import Path
@@ -11,7 +12,7 @@ from . import archives
 from .layout import Layout
 from .pki import Authority
 from .processes import Components
-from .tools import ClusterError, built, cache, installed, kubernetes, version
+from .tools import ClusterError, cache, installed, kubernetes, version
 
 PAUSE = "registry.local/pause:1"
 PLUGINS = Path("/usr/lib/cni")
@@ -35,7 +36,7 @@ class Node:
     def start_containerd(self) -> None:
         self._components.start("containerd")
         self._components.await_ready("containerd", lambda: succeeds(self.ctr("version")))
-        import_image(self._layout, stored(PAUSE, built("pause") / "pause"))
+        import_image(self._layout, stored(PAUSE, Path(installed("catatonit")), "-P"))
 
     def ctr(self, *args: str) -> list[str]:
         return ctr(self._layout, *args)
@@ -160,12 +161,12 @@ def import_image(layout: Layout, archive: Path) -> None:
             raise ClusterError(f"{archive} cannot be imported: {done.stderr.strip()}")
 
 
-def stored(reference: str, program: Path) -> Path:
-    """The image of a program that is built here, kept beside it."""
-    path = cache() / "images" / f"{program.relative_to(cache() / 'tools').parts[0]}.tar"
+def stored(reference: str, program: Path, *arguments: str) -> Path:
+    """The image of a static program, which is kept in the cache."""
+    path = cache() / "images" / f"{program.name}-{hashlib.sha256(program.read_bytes()).hexdigest()[:16]}.tar"
     if not path.exists():
         path.parent.mkdir(parents=True, exist_ok=True)
-        archives.of_program(path, reference, program)
+        archives.of_program(path, reference, program, *arguments)
     return path
 
 

@@ -1,3 +1,0 @@
-module umbel.dev/hack/tools/pause
-
-go 1.21
