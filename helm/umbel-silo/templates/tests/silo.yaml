@@ -1,4 +1,5 @@
-{{- /* helm test checks the access to the hub, the policy and the data sets' volumes, with the agent's rights. */}}
+{{- /* helm test checks the access to the hub, the policy, the data sets' volumes and the network, with the agent's
+     rights. */}}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -16,4 +17,7 @@ spec:
         {{- end }}
         - --hub-secret={{ include "umbel-silo.renewedSecret" . }}
         - --volumes
+        {{- if and .Values.networkPolicy.enabled (include "umbel-silo.hasOutlet" .) }}
+        - --forbidden=app.kubernetes.io/name=umbel-outlet,app.kubernetes.io/instance={{ .Release.Name }}
+        {{- end }}
       {{- include "umbel-silo.container" . | nindent 6 }}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator
@@ -18,6 +19,7 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.tunnel import dial, protocol
 
 Look = tuple[str, str]  # what was checked, and its fault or ""
+PROBES, PROBE_SECONDS = 5, 3.0
 
 
 def policy(site: SiteFile) -> Look:
@@ -97,6 +99,32 @@ async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncItera
             yield look, ""
         else:  # not a fault: a local volume is bound only when its first pod is placed
             yield f"{look} (PersistentVolumeClaim {claim} is {phase or 'new'}, not Bound yet)", ""
+
+
+async def enforcement(silo: kube.Kube, namespace: str, selector: str) -> str:
+    """Says whether the cluster enforces NetworkPolicies, which forbid this pod to connect to the selected one. Raises
+    ApiError or AccessError."""
+    pods = await silo.list(kube.POD, namespace, selector=selector)
+    pod = next(filter(_is_ready, pods), None)  # so that it is known to listen
+    if pod is None:
+        return f"not tried, because no pod with the labels {selector} is ready"
+    ports = [port["containerPort"] for port in pod["spec"]["containers"][0].get("ports", ())]
+    for pause in range(PROBES):
+        await asyncio.sleep(min(pause, 1))  # some networks take a moment to apply policies to a new pod
+        try:
+            for port in ports:  # all, because kube-router lets through a port that is allowed for the hub or a proxy
+                async with asyncio.timeout(PROBE_SECONDS):
+                    _, writer = await asyncio.open_connection(pod["status"]["podIP"], port)
+                writer.close()
+        except OSError:
+            return "enforced"
+    return "NOT enforced, so a job's code can connect anywhere; use a network plugin that enforces them"
+
+
+def _is_ready(pod: kube.Object) -> bool:
+    conditions = (pod.get("status") or {}).get("conditions") or ()
+    ready = any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+    return ready and "deletionTimestamp" not in pod["metadata"]
 
 
 async def secrets(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[Look]:

@@ -57,6 +57,12 @@ NAMESPACE = click.option(
     help="Check only the way to this invitation's entrance, without using up the invitation.",
 )
 @click.option("--volumes", is_flag=True, help="Check whether the datasets' volumes exist.")
+@click.option(
+    "--forbidden",
+    default="",
+    metavar="SELECTOR",
+    help="For the chart's test: labels of a pod that NetworkPolicies forbid it to reach. Says if they are enforced.",
+)
 @KUBECONFIG
 @CONTEXT
 @NAMESPACE
@@ -68,6 +74,7 @@ def check_command(
     hub_secret: str,
     join: Path | None,
     volumes: bool,
+    forbidden: str,
     kubeconfig: Path | None,
     context: str | None,
     namespace: str,
@@ -92,7 +99,7 @@ def check_command(
     if site_file is not None and backend in (None, "kubernetes"):
         warn_of_changes(site_file)
     _show_open_choices(site)
-    if hub is None and not hub_secret and not volumes:
+    if hub is None and not hub_secret and not volumes and not forbidden:
         entrance = asyncio.run(check.entrance_of(FileStore(state_dir or default_directory(site.silo))))
         return 0 if entrance is None else _show(asyncio.run(_way(site, entrance)))
     codes = [_show([check.policy(site)])]
@@ -108,8 +115,11 @@ def check_command(
         if silo is not None and volumes:
             codes.append(_show([look async for look in check.volumes(silo, here, site)]))
             codes.append(_show([look async for look in check.secrets(silo, here, site)]))
+        if silo is not None and forbidden:
+            click.echo(f"NetworkPolicies: {await check.enforcement(silo, here, forbidden)}")
 
-    _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret), context=context, as_kubectl=as_kubectl)
+    needed = volumes or bool(hub_secret or forbidden)
+    _with_cluster(kubeconfig, work, needed=needed, context=context, as_kubectl=as_kubectl)
     return max(codes)
 
 
