@@ -13,6 +13,7 @@ from umbel_cluster.tools import ClusterError
 from umbel_operator.agent.backends.kubernetes.manifests import Outlet
 from umbel_operator.agent.settings.site import parse
 from umbel_operator.cli.at_silo.agent_outlet import outlet_command
+from umbel_operator.cli.at_silo.agent_upkeep import check_command
 from umbel_operator.cli.hub_entrance import entrance_command
 from umbel_operator.cli.hub_operator import run_command
 from umbel_operator.hub.entrance import certificate
@@ -67,6 +68,27 @@ def test_a_load_balancer_has_the_port_of_the_url_and_the_entrance_ends_tls() -> 
     assert (told["tls"], told["proxies"]) == (Path("/etc/umbel/tls"), 0)
     assert entrance["spec"]["volumes"][1]["secret"]["secretName"] == "own"
     assert ("Ingress", "umbel-entrance") not in hub
+
+
+def test_a_url_that_names_the_service_needs_no_proxy() -> None:
+    for host, port, tls in (
+        ("umbel-entrance.umbel-system.svc", 443, Path("/etc/umbel/tls")),
+        ("hub.example", 80, None),
+    ):
+        hub = made(charts.HUB, f"{HUB},entrance.type=ClusterIP,entrance.url=https://{host}")
+        service = hub["Service", "umbel-entrance"]["spec"]
+        assert ("type" in service, service["ports"][0]["port"]) == (False, port)
+        assert options(entrance_command, pod(hub, "umbel-entrance"))["tls"] == tls
+
+
+def test_helm_test_tries_to_reach_the_outlet_if_policies_forbid_that() -> None:
+    def forbidden(values: str) -> str:
+        return str(
+            options(check_command, made(charts.SILO, f"{SILO},{values}")["Pod", "umbel-agent-test"])["forbidden"]
+        )
+
+    assert forbidden("outlet.enabled=true") == "app.kubernetes.io/name=umbel-outlet,app.kubernetes.io/instance=umbel"
+    assert forbidden("outlet.enabled=false") == forbidden("networkPolicy.enabled=false") == ""
 
 
 def test_a_route_belongs_to_its_gateway() -> None:

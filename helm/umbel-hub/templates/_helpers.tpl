@@ -207,6 +207,13 @@ labels:
 {{- .Values.entrance.type | default "Ingress" }}
 {{- end }}
 
+{{/* Whether no proxy is in front of the entrance: the URL is a load balancer's, or names the Service itself. */}}
+{{- define "umbel-hub.entranceEndsTls" -}}
+{{- $type := include "umbel-hub.entranceType" . }}
+{{- $own := hasPrefix (printf "https://umbel-entrance.%s.svc" .Release.Namespace) (lower .Values.entrance.url) }}
+{{- if or (eq $type "LoadBalancer") (and (eq $type "ClusterIP") $own) }}true{{ end }}
+{{- end }}
+
 {{/* The operator keeps a certificate of the hub's CA in umbel-entrance-tls. */}}
 {{- define "umbel-hub.entranceSecret" -}}
 {{- .Values.entrance.tlsSecret | default "umbel-entrance-tls" }}

@@ -27,6 +27,8 @@ spec:
   {{- with $entrance.className }}
   loadBalancerClass: {{ . | quote }}
   {{- end }}
+  {{- end }}
+  {{- if include "umbel-hub.entranceEndsTls" . }}
   ports:
     - {name: tunnels, port: {{ rest $address | first | default "443" }}, targetPort: tunnels, protocol: TCP}
   {{- else }}

@@ -1,7 +1,6 @@
 {{- if (.Values.entrance).url }}
 {{- $entrance := .Values.entrance }}
-{{- $type := include "umbel-hub.entranceType" . }}
-{{- $balanced := eq $type "LoadBalancer" }}
+{{- $endsTls := include "umbel-hub.entranceEndsTls" . }}
 {{- if not .Values.join.enabled }}
 {{- fail "entrance.url is set, and join.enabled is false: silos reach the entrance by an invitation, so set join.enabled=true" }}
 {{- end }}
@@ -45,7 +44,7 @@ spec:
             - --http=0.0.0.0:8080
             - --join=umbel-entrance-join.{{ .Release.Namespace }}.svc:8445
             - --chart-version={{ .Chart.AppVersion }}
-            {{- if $balanced }}
+            {{- if $endsTls }}
             - --tls=/etc/umbel/tls
             {{- else }}
             - --proxies={{ $entrance.proxies | default 1 }}
@@ -69,13 +68,13 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
-            {{- if $balanced }}
+            {{- if $endsTls }}
             - {name: tls, mountPath: /etc/umbel/tls, readOnly: true}
             {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
-        {{- if $balanced }}
+        {{- if $endsTls }}
         - name: tls
           secret: {secretName: {{ include "umbel-hub.entranceSecret" . | quote }}, defaultMode: 0440}
         {{- end }}
