@@ -1,10 +1,11 @@
-"""A hospital's proxy on loopback: it allows one host name, wants a password, inspects TLS, and may cut connections."""
+"""A hospital's proxy: it allows one host name, wants a password, inspects TLS, and may cut connections."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 import contextlib
+import socket
 import ssl
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -47,9 +48,9 @@ class InspectingProxy:
         return {"https_proxy": proxy, "grpc_proxy": "", "no_proxy": "-", "SSL_CERT_FILE": str(self.ca_file)}
 
     @contextlib.asynccontextmanager
-    async def serving(self) -> AsyncIterator[InspectingProxy]:
-        listening = await asyncio.start_server(self._accept, "127.0.0.1", 0)
-        self.address = f"127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+    async def serving(self, at: socket.socket | None = None) -> AsyncIterator[InspectingProxy]:
+        listening = await asyncio.start_server(self._accept, sock=at or socket.create_server(("127.0.0.1", 0)))
+        self.address = "{}:{}".format(*listening.sockets[0].getsockname())
         try:
             yield self
         finally:
@@ -59,11 +60,11 @@ class InspectingProxy:
             await asyncio.gather(*self._tasks, return_exceptions=True)
 
     @contextlib.contextmanager
-    def in_a_thread(self) -> Iterator[InspectingProxy]:
+    def in_a_thread(self, at: socket.socket | None = None) -> Iterator[InspectingProxy]:
         began, over = threading.Event(), threading.Event()
 
         async def serve() -> None:
-            async with self.serving():
+            async with self.serving(at):
                 began.set()
                 await asyncio.to_thread(over.wait)
 

@@ -71,7 +71,7 @@ class Installed:
         file = self.folder / f"{silo}.hub"
         if f"Silo/{silo}" not in self.names("silo"):
             how = ["invite", silo] if invited else ["add", silo, "--hub", "https://kubernetes.default.svc"]
-            printed = self._umbel("silo", *how, "--kubeconfig", self.node.kubeconfig)
+            printed = self.umbel("silo", *how)
             file.write_text(printed)
         policy = {"approval": "Auto", "images": ["registry.local/*"], "requireDigest": False}
         site = {
@@ -86,8 +86,8 @@ class Installed:
         where = ["-n", silo, "--wait"]
         self.helm("upgrade", "--install", "umbel-silo", chart, *where, *given, *args, on=self.home(silo))
 
-    def _umbel(self, *args: str | Path) -> str:
-        done = subprocess.run([UMBEL, *args], capture_output=True, text=True)
+    def umbel(self, *args: str | Path) -> str:
+        done = subprocess.run([UMBEL, *args, "--kubeconfig", self.node.kubeconfig], capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
