@@ -89,6 +89,9 @@ def test_the_tutorial_on_a_cluster(shell: Shell) -> None:
     for command in commands:
         shell.run(command)
     check_the_tutorials_results(shell)
+    said = shell.run(f"helm test {ownership.RELEASE} -n {ownership.SILOS['silo-1']} --logs")
+    assert "identity: good" in said
+    assert "NetworkPolicies: NOT enforced" in said
 
     programs = "deploy -l 'app.kubernetes.io/name in (umbel-operator, umbel-agent)'"
     identities = f"kubectl get fj,silos -o jsonpath={{..uid}}; kubectl get {programs} -A -o jsonpath={{..generation}}"
@@ -119,6 +122,8 @@ def check_what_is_printed(printed: str) -> None:
     assert float(accuracy["value"][1]) > 0.9
     scraped = {series["metric"]["namespace"] for series in query(url, "max_over_time(up[1h]) == 1")}
     assert scraped >= {ownership.HUB, *ownership.SILOS.values()}
+    carried = query(url, "sum by (target) (fl_entrance_bytes_total) > 0")
+    assert {series["metric"]["target"] for series in carried} == {"join", "api", "server"}
     assert "UmbelJobFailed" in fetch(urljoin(url, "/api/v1/rules"))
 
 

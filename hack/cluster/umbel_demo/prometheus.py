@@ -1,4 +1,4 @@
-"""The demo's Prometheus. It scrapes the operator, the agents and the servers, and evaluates the chart's alerts.
+"""The demo's Prometheus. It scrapes operator, entrance, agents and servers, and evaluates the chart's alerts.
 
 Debian's Prometheus cannot ask Kubernetes for its targets. So it finds the pods by the DNS names of headless Services.
 """
@@ -24,6 +24,7 @@ INTERVAL = "5s"
 # For each of Prometheus's jobs: the namespaces of the pods, their labels, and the port of their metrics.
 TARGETS = {
     "umbel-operator": ([HUB], {"app.kubernetes.io/name": "umbel-operator"}, 8080),
+    "umbel-entrance": ([HUB], {"app.kubernetes.io/name": "umbel-entrance"}, 8080),
     "umbel-agent": (list(SILOS.values()), {"app.kubernetes.io/name": "umbel-agent"}, 8080),
     "umbel-server": ([JOBS], {"umbel.dev/component": "server"}, 9090),
 }

@@ -51,8 +51,8 @@ def failed_pull(pod: Object) -> str:
 
 
 def rolled_out(kube: Kubernetes, namespace: str, name: str) -> bool:
-    """Whether the Deployment's only pod is of its newest version, and is ready."""
+    """Whether the Deployment's pods are all of its newest version, and are ready."""
     (found,) = kube.get("deployment", name, f"--namespace={namespace}")
     status = found.get("status", {})
     counts = {status.get(count) for count in ("replicas", "updatedReplicas", "readyReplicas")}
-    return counts == {1} and status["observedGeneration"] == found["metadata"]["generation"]
+    return counts == {found["spec"]["replicas"]} and status["observedGeneration"] == found["metadata"]["generation"]
