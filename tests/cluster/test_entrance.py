@@ -89,7 +89,6 @@ def walled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Walled]:
         proxy = InspectingProxy(folder, outside.forward("127.0.0.1", 443), authority)
         stack.enter_context(proxy.in_a_thread(inside.listen(PROXY_PORT)))
         values = f"--set=env.HTTPS_PROXY={proxy.environment['https_proxy']},site.pods.env.GATE={GATE}"
-        values += ",networkPolicy.hub.ports={8443}"  # the outlet's port too, which must not mislead `helm test`
         at_once(lambda silo: hub.install_silo(silo, values, f"--set-file=outlet.authorities={proxy.ca_file}"), SILOS)
         yield Walled(hub, inside, proxy)
 

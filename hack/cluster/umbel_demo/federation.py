@@ -17,9 +17,8 @@ from .target import PULL_SECRET, Kubernetes, Object, Registry, condition, new_ob
 from .waiting import rolled_out, wait
 
 TABLE = "penguins.csv"
-# The silos are in the hub's cluster, so the entrance needs no public address. Their policies see its pods' port.
+# The silos are in the hub's cluster, so the entrance needs no public address.
 ENTRANCE = {"url": f"https://umbel-entrance.{HUB}.svc", "type": "ClusterIP"}
-TO_THE_ENTRANCE = {"networkPolicy": {"hub": {"ports": [8443]}}}
 
 
 def install_hub(kube: Kubernetes, registry: Registry, images: Images) -> None:
@@ -55,7 +54,7 @@ def site_file(registry: Registry, silo: str, table: str) -> Object:
 def _install_silo(kube: Kubernetes, registry: Registry, images: Images, silo: str, folder: Path) -> None:
     namespace, table = SILOS[silo], (folder / f"{silo.removeprefix('silo-')}.csv").read_text()
     _copy_table(kube, registry, images, namespace, table)
-    values = _control_image(registry, images) | TO_THE_ENTRANCE | {"site": site_file(registry, silo, table)}
+    values = _control_image(registry, images) | {"site": site_file(registry, silo, table)}
     # Another invitation would revoke the key of a silo that has joined.
     if not (has_release(kube, namespace) and any(condition(found, "Joined") for found in kube.get("silos", silo))):
         values["join"] = {"bundle": kube.umbel("silo", "invite", silo)}
