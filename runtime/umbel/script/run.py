@@ -30,7 +30,8 @@ from umbel.tensors import frozen
 T = TypeVar("T")
 
 NOTICES = {
-    "capped": "the job has ended before the script did; raise spec.rounds.total if it should go on",
+    "capped": "the job has ended before the script did; if it should go on, raise spec.rounds.total, or do without "
+    "spec.rounds.stopWhen",
     "resumed": "the script was started again, and has resumed with the objects in `keep` and the checkpoint of its "
     "trainer, if it has one; anything else begins anew",
     "other start": "the script's initial weights are not the job's, so neither are the copies that it has made of "

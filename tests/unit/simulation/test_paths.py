@@ -49,7 +49,7 @@ def test_both_paths_give_the_same_updates(app: Client, strategy: Strategy) -> No
         assert not np.array_equal(a.models[0], model)
         np.testing.assert_allclose(a.models.view(np.float32), b.models.view(np.float32), rtol=0, atol=1e-6)
     answers = [path.evaluate(TaskBatch(model, 2, 2, SILOS)) for path in (one, many)]
-    for (n, mine, _), (m, theirs, _) in zip(*answers, strict=True):
+    for (n, mine, *_), (m, theirs, *_) in zip(*answers, strict=True):
         assert n == m == 50
         assert mine == pytest.approx(theirs, abs=1e-5)
 
