@@ -30,6 +30,7 @@ async def call(caller: str, folder: Path) -> None:
     silo = pki.Authority.create(folder / "ca").issue(folder / "silo", pki.silo_id("umbel.local", "a"))
     if caller == "join":
         hub = SimpleNamespace(url=f"https://{HUB}", authorities=silo.authorities.read_text(), certificate="")
+        hub.entrance = lambda: None
         await join.renew(hub, 0.0)
     elif caller == "kubernetes":
         reach = access.Access(f"https://{HUB}", proxy=access.usual_proxy(f"https://{HUB}"))
