@@ -117,7 +117,8 @@ def _life(api: Api, operator: Operator, name: str, told: Callable[[], None] = la
         server.ends()
     comes(lambda: all(_desired(o) == "Finished" for o in clients(api, name)), "the silos told of the end")
     comes(lambda: _volume(api, name).get(names.MODEL), "its model written on the volume")
-    comes(lambda: _condition(status(api, name), "ServerReady")["status"] == "False", "its server known to have gone")
+    # The condition is False earlier, as soon as the server stops answering.
+    comes(lambda: _condition(status(api, name), "ServerReady")["reason"] == "Ended", "its server known to have gone")
     end = _told(status(api, name))
     assert api.client.status("DELETE", f"{JOBS}/{name}") == 200
     comes(lambda: _job(api, name) is None, "deleted")
