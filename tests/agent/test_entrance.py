@@ -66,6 +66,9 @@ def way(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Way]:
         http = stack.enter_context(entrance(api, folder, inner, port))
         proxy = InspectingProxy(folder, port, read_bundle(hub.invite("walled-0")).authorities)
         yield Way(hub, stack.enter_context(proxy.in_a_thread()), f"http://{http}/metrics")
+        for name in api.kubectl("get", "silos", "-o=jsonpath={.items[*].metadata.name}").split():
+            if name.startswith("walled-"):  # other modules share the API server, and count its invited silos
+                hub.umbel("silo", "remove", name)
     api.kubectl("delete", "service", certificate.OWNER, "-n", "umbel-system")
 
 
