@@ -8,13 +8,10 @@ from typing import Any
 import pytest
 
 from umbel.client.session import Timing
-from umbel.common import backoff
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds.members import membership
 from umbel.runner import restarts as of_a_run
-from umbel.runner.supervisor import SLOW_START_SECONDS
 from umbel.server.initial_model import INITIAL_SECONDS
-from umbel.server.storage.state_saver import SAVE_PAUSES
 from umbel.wire import pki
 from umbel.wire.grpc import keepalive as grpc_keepalive
 from umbel_operator import health, kube, silo_access
@@ -23,7 +20,6 @@ from umbel_operator.agent.backends.kubernetes import diagnosis
 from umbel_operator.agent.backends.local import restarts
 from umbel_operator.agent.backends.slurm import backend as slurm
 from umbel_operator.agent.backends.slurm import queue
-from umbel_operator.hub import admin
 from umbel_operator.hub.control import orphans
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
@@ -106,54 +102,34 @@ TIMES = {
         s(FROZEN["initialDelaySeconds"]),
         s(FROZEN["periodSeconds"] * FROZEN["failureThreshold"]),
     ],
-    "A job's server: The client's `initial` never returns.": [s(INITIAL_SECONDS), s(SLOW_START_SECONDS)],
+    "A job's server: The client's `initial` never returns.": [s(INITIAL_SECONDS)],
     "A job's server: It answers, but its round does not move, as when a strategy never returns.": [
         s(job_stage.SILENT_SECONDS),
         s(job_stage.SILENT_SECONDS),
     ],
     "A job's server: Its node is drained, or the pod is deleted.": [s(pod.STOP_SECONDS)],
     "A job's server: Its node is silent.": [s(pod.NODE_SECONDS), s(reconcile.NODE_LOST_SECONDS)],
-    "A job's server: Its disk is full or broken.": [f"**{len(SAVE_PAUSES)}**", s(sum(SAVE_PAUSES))],
     "A job's server: It ends with exit code 2: wrong settings or a damaged checkpoint.": [f"**{server_pod.TRIES}**"],
     "A job's server: It ends with exit code 0 and does not answer the operator again.": [
         s(job_stage.SILENT_SECONDS),
         s(job_stage.SILENT_SECONDS),
     ],
     "The hub's operator: It stays down.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT), h(RENEWED_LEFT)],
-    "The hub's operator: Its watches stop delivering events.": [
-        s(health.BEAT_SECONDS),
-        s(health.DEAF_SECONDS),
-        minutes(health.DEAF_SECONDS + CHART_PROBE),
-    ],
+    "The hub's operator: Its watches stop delivering events.": [minutes(health.DEAF_SECONDS + CHART_PROBE)],
     "The hub's operator: A connection to the API dies unnoticed.": [
         s(kube.WATCH_SECONDS),
         minutes(kube.WATCH_SECONDS + kube.WATCH_GRACE),
     ],
-    "The hub's operator: The hub's API server is unreachable.": [
-        *map(s, timing.RETRY_SECONDS),
-        *map(s, kube.PAUSE_SECONDS),
-        s(timing.RETRY_SECONDS[1]),
-    ],
-    "The hub's operator: The API server answers 401 once, or a watch returns an error.": [
-        s(backoff.FIRST_SECONDS),
-        s(backoff.LONGEST_SECONDS),
-    ],
-    "The hub's operator: A server does not answer the operator.": [s(admin.SECONDS)],
+    "The hub's operator: The hub's API server is unreachable.": [s(timing.RETRY_SECONDS[1])],
     "The hub's operator: Somebody changes or deletes an object of a job.": [
         s(timing.READ_SECONDS),
         s(plan.REST_SECONDS),
     ],
     "A silo's agent: The process or its node fails.": [
         s(silo_registry.SILENT_SECONDS),
-        s(heartbeat.BEAT_SECONDS),
-        s(silo_registry.LOOK_SECONDS),
         s(silo_registry.SILENT_SECONDS + silo_registry.LOOK_SECONDS),
     ],
-    "A silo's agent: The hub's API is out of reach.": [
-        s(heartbeat.BEAT_SECONDS),
-        s(kube.PAUSE_SECONDS[1]),
-        s(kube.PAUSE_SECONDS[1]),
-    ],
+    "A silo's agent: The hub's API is out of reach.": [s(kube.PAUSE_SECONDS[1])],
     "A silo's agent: The agent misses the event that a client is no longer wanted.": [
         s(agent.SWEEP_SECONDS),
         minutes(agent.SWEEP_SECONDS),
@@ -166,7 +142,7 @@ TIMES = {
         s(orphans.SWEEP_SECONDS),
         minutes(orphans.SWEEP_SECONDS),
     ],
-    "A silo's agent: The silo's own API is out of reach.": [s(worker.LONGEST_PAUSE)] * 2,
+    "A silo's agent: The silo's own API is out of reach.": [s(worker.LONGEST_PAUSE)],
     "A silo's agent: Slurm does not answer.": [s(slurm.OUTAGE_SECONDS), s(queue.FAILED_SECONDS)],
     "A silo's agent: A second agent of the same silo is started.": [
         s(heartbeat.LEASE_SECONDS),

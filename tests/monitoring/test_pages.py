@@ -165,5 +165,5 @@ def test_exactly_the_agents_own_metrics_are_documented() -> None:
 
 
 def test_exactly_the_existing_alerts_are_documented() -> None:
-    told = re.findall(r"^- \[`(\w+)`\]\(\.\./runbooks/\1\.md\) \((\w+)\): .+$", DOCS, re.MULTILINE)
+    told = re.findall(r"^- \[`(\w+)`\]\(\.\./runbooks/\1\.md\) \((\w+)\)$", DOCS, re.MULTILINE)
     assert told == [(alert.name, alert.severity) for group in alerts.GROUPS for alert in group.alerts]
