@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import runpy
 import shutil
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -37,7 +38,12 @@ def test_the_client_for_dp_sgd_is_the_example() -> None:
 
 
 @pytest.mark.parametrize(
-    ("page", "example"), [("privacy/dp-sgd.md", "dp-sgd/job.yaml"), ("analyze/trees.md", "analysis/trees.yaml")]
+    ("page", "example"),
+    [
+        ("privacy/differential-privacy.md", "dp-sgd/job.yaml"),
+        ("analyze/analytics.md", "analysis/job.yaml"),
+        ("analyze/trees.md", "analysis/trees.yaml"),
+    ],
 )
 def test_the_first_manifest_is_the_example(page: str, example: str) -> None:
     """tests/examples runs these examples."""
@@ -87,9 +93,7 @@ def test_the_strategy_limits_each_step(tmp_path: Path) -> None:
     for module in SYNTHETIC.glob("*.py"):
         shutil.copy(module, tmp_path)
     (tmp_path / "rules.py").write_text(first("python", "train/custom-algorithms.md"))
-    manifest = yaml.safe_load((SYNTHETIC / "job.yaml").read_text())
-    manifest["spec"] |= yaml.safe_load(first("yaml", "train/custom-algorithms.md").replace("0.5", "0.001"))
-    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    (tmp_path / "job.yaml").write_text(first("yaml", "train/custom-algorithms.md").replace("0.5", "0.001"))
     models = []
     for rounds in ("1", "2"):
         umbel("simulate", tmp_path, "--rounds", rounds, "-o", tmp_path / rounds)
@@ -123,3 +127,18 @@ def test_the_program_gives_the_mean_and_the_deviation(tmp_path: Path) -> None:
     run = api.simulate(tmp_path, data={"ages": tmp_path / "ages.txt"}, out=tmp_path / "run", quiet=True)
     pooled = np.tile(ages, 3)  # all three silos read the same file
     assert run.result == pytest.approx({"rows": 120, "mean": pooled.mean(), "deviation": pooled.std(ddof=1)})
+
+
+def test_the_groups_are_compared_and_the_model_is_summarized(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["data.py", "penguins", str(tmp_path)])
+    runpy.run_path(str(ROOT / "examples/analysis/data.py"), run_name="__main__")
+    (tmp_path / "job.yaml").write_text(first("yaml", "analyze/adjusted-analyses.md"))
+    data = {name: tmp_path / f"{number}.csv" for number, name in enumerate(("one", "two", "three"), 1)}
+    run = api.simulate(tmp_path, data=data, out=tmp_path / "run", quiet=True)
+    assert {"describe.comparisons", "glm.fit", "glm.jointTests", "glm.splines"} <= run.tables.keys()
+    assert "flipper: 220 vs 200" in run.report.read_text("utf-8")
+
+
+def test_the_table_is_shown_as_on_the_page(tmp_path: Path) -> None:
+    (tmp_path / "wards.csv").write_text(first("csv", "analyze/tables.md"), "utf-8")
+    assert umbel("table", tmp_path / "wards.csv").split() == first("text", "analyze/tables.md").split()

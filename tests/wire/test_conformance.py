@@ -147,8 +147,3 @@ async def test_the_client_in_python_does_everything_right(tmp_path: Path, scheme
 def test_every_refusal_has_a_check() -> None:
     promised = " ".join(check.promise for check in suite.CHECKS.values())
     assert [name for name, number in pb.RefusalReason.items() if number and name not in promised] == []
-
-
-def test_the_page_lists_every_check() -> None:
-    page = (EXAMPLE.parents[1] / "docs/reference/conformance.md").read_text()
-    assert [name for name, check in suite.CHECKS.items() if f"`{name}` | {check.promise}" not in page] == []

@@ -76,11 +76,11 @@ def test_imputation_and_propensity_weights_under_secure_aggregation(tmp_path):
 
 def test_the_manuals_steps_run(tmp_path):
     manual = (Path(__file__).parents[3] / "docs/analyze/adjusted-analyses.md").read_text("utf-8")
-    compared, summarized, study = map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL))
+    study = yaml.safe_load(re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)[-1])
     consent = {"allowRoundedResults": True}
-    asked, settings = (*study["steps"], *compared, *summarized), {"results": study["results"]}
+    asked, settings = study["steps"], {"results": study["results"]}
     steps = analyse(tmp_path, incomplete(), study["columns"], *asked, settings=settings, table=consent)["steps"]
-    assert [step.get("failed") for step in steps] == [None] * 7
+    assert [step.get("failed") for step in steps] == [None] * 5
 
 
 def test_server_and_silos_can_restart_after_a_result_is_known(tmp_path):
