@@ -136,6 +136,13 @@ class Kube:
         _ = made.access  # reads the account
         return made
 
+    @classmethod
+    def given_or_in_cluster(cls, kubeconfig: Path | None, context: str | None) -> Kube:
+        """Uses the pod's account if neither is given. A context alone is one of kubectl's. Raises AccessError."""
+        if kubeconfig or context:
+            return cls.from_kubeconfig(kubeconfig or access.default_kubeconfig(), context)
+        return cls.in_cluster()
+
     @property
     def access(self) -> access.Access:
         """Raises AccessError if the credentials cannot be read any more."""

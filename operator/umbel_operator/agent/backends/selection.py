@@ -92,12 +92,13 @@ async def open_backend(
     hub_secret: str,
     state_dir: Path | None,
     site_file: Path | None = None,
+    context: str | None = None,
 ) -> AsyncIterator[OpenBackend]:
     """Raises CliError or AccessError. ``site`` was checked for this backend, so it has the sections that the backend
     needs. ``hub_secret``: the Secret with the access to the hub, which no other agent of the namespace uses.
     ``site_file``: the absolute path of ``site``."""
     if name == "kubernetes":
-        silo = kube.Kube.from_kubeconfig(kubeconfig) if kubeconfig else kube.Kube.in_cluster()
+        silo = kube.Kube.given_or_in_cluster(kubeconfig, context)
         try:
             here = namespace or silo.access.namespace
             approvals = ConfigMapStore(silo, here, site.silo, hub_secret)

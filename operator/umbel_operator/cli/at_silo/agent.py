@@ -30,6 +30,7 @@ from umbel_operator.cli.at_silo import (
 )
 from umbel_operator.cli.at_silo.agent_state import BACKEND, STATE_DIR, backend_of, site_to_run
 from umbel_operator.cli.chart_version import CHART_VERSION
+from umbel_operator.cli.options import CONTEXT
 
 
 @click.group("agent")
@@ -75,6 +76,7 @@ for command in (
     type=click.Path(path_type=Path),
     help="Kubeconfig for the silo's own cluster. Default: the pod's service account.",
 )
+@CONTEXT
 @click.option(
     "--namespace", default="", metavar="NAME", help="Where the clients run. Default: the kubeconfig's, or the pod's."
 )
@@ -95,6 +97,7 @@ def run(
     state_dir: Path | None,
     hub_secret: str,
     kubeconfig: Path | None,
+    context: str | None,
     namespace: str,
     audit_log: Path | None,
     http: str,
@@ -106,7 +109,7 @@ def run(
     site_file, state_dir = site_to_run(site_file, state_dir)
     found = site.load(site_file)
     backend = backend_of(found, backend)
-    given = {"--hub-secret": hub_secret, "--kubeconfig": kubeconfig, "--namespace": namespace, "--state-dir": state_dir}
+    given = {"--hub-secret": hub_secret, "--kubeconfig": kubeconfig, "--context": context, "--namespace": namespace}
     selection.check_options(backend, given)
     if hub is not None and join is not None:
         raise CliError("--hub and --join: a silo is either added or invited; give only one of them")
@@ -117,6 +120,7 @@ def run(
         backend,
         found,
         kubeconfig=kubeconfig,
+        context=context,
         namespace=namespace,
         hub_secret=hub_secret,
         state_dir=state_dir,

@@ -14,6 +14,7 @@ from umbel_operator.access import AccessError
 from umbel_operator.agent.join.store import SecretStore
 from umbel_operator.agent.outlet import cluster
 from umbel_operator.cli.chart_version import CHART_VERSION
+from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube import Kube
 from umbel_operator.stopping import until_stopped
 
@@ -28,14 +29,17 @@ from umbel_operator.stopping import until_stopped
     type=click.Path(path_type=Path),
     help="Kubeconfig for the silo's own cluster. Default: the pod's service account.",
 )
+@CONTEXT
 @click.option("--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's.")
 @CHART_VERSION
-def outlet_command(silo: str, hub_secret: str, listen: str, http: str, kubeconfig: Path | None, namespace: str) -> None:
+def outlet_command(
+    silo: str, hub_secret: str, listen: str, http: str, kubeconfig: Path | None, context: str | None, namespace: str
+) -> None:
     """Connect the clients' pods with their jobs' servers, through the hub's entrance."""
     addresses = host_and_port("--listen", listen), host_and_port("--http", http)
 
     async def work() -> None:
-        api = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
+        api = Kube.given_or_in_cluster(kubeconfig, context)
         try:
             here = namespace or api.access.namespace
             await cluster.serve(api, here, silo, SecretStore(api, here, hub_secret), *addresses)

@@ -40,8 +40,10 @@ def command(run: click.Command) -> click.Command:
         options["site_file"], options["state_dir"] = site_to_run(options["site_file"], options["state_dir"])
         found = site.load(options["site_file"])
         options["backend"] = backend_of(found, options["backend"])
-        names = ("hub_secret", "kubeconfig", "namespace", "state_dir")
+        names = ("hub_secret", "kubeconfig", "context", "namespace")
         selection.check_options(options["backend"], {f"--{name.replace('_', '-')}": options[name] for name in names})
+        if options["context"] and options["kubeconfig"] is None:
+            raise CliError("--context: a service does not have this shell's KUBECONFIG; give --kubeconfig too")
         words = [sys.executable, "-m", "umbel", "agent", "run", *_words(run, options)]
         if cron:
             folder = options["state_dir"] or selection.default_directory(found.silo)
