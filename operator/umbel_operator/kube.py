@@ -20,8 +20,9 @@ import aiohttp
 
 from umbel.common.backoff import Backoff
 from umbel.common.files import stamp
-from umbel.errors import UmbelError
 from umbel_operator import access, logs
+from umbel_operator.api_errors import ApiError as ApiError
+from umbel_operator.api_errors import error_of, or_none
 from umbel_operator.connection import JSON, ApiConnection
 
 Object = dict[str, Any]
@@ -91,28 +92,6 @@ def kind_of(obj: Mapping[str, Any]) -> Kind:
     return KINDS[obj["apiVersion"], obj["kind"]]
 
 
-class ApiError(UmbelError):
-    """An error of the API server. ``status``: 0 if the server could not be reached. ``fields``: those that are invalid.
-    A policy of the cluster refuses an object with the same status as an invalid one, but names no field."""
-
-    def __init__(
-        self,
-        status: int,
-        reason: str,
-        message: str,
-        retry_after: float | None = None,
-        fields: tuple[str, ...] = (),
-    ) -> None:
-        super().__init__(f"{status or 'unreachable'} {reason}: {message}")
-        self.status, self.reason, self.message, self.retry_after = status, reason, message, retry_after
-        self.fields = fields
-
-    @property
-    def temporary(self) -> bool:
-        """Whether the same request may succeed later."""
-        return self.status in (0, 401, 403, 404, 408, 409, 410, 429) or self.status >= 500
-
-
 class Kube:
     """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`."""
 
@@ -159,7 +138,7 @@ class Kube:
 
     async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object | None:
         """Returns None if there is no such object."""
-        return await _or_none(self.request("GET", kind.path(namespace, name)))
+        return await or_none(self.request("GET", kind.path(namespace, name)))
 
     async def list(
         self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
@@ -194,7 +173,7 @@ class Kube:
     async def patch(self, kind: Kind, name: str, namespace: str | None, body: Object) -> Object | None:
         """Applies a merge patch. Returns None if there is no such object."""
         path = kind.path(namespace, name)
-        return await _or_none(self.request("PATCH", path, body=body, content_type=MERGE))
+        return await or_none(self.request("PATCH", path, body=body, content_type=MERGE))
 
     async def delete(
         self,
@@ -320,7 +299,7 @@ class Kube:
                 self._connection.forget()
                 continue
             if response.status >= 400:
-                raise _error(response, text)
+                raise error_of(response, text)
             return json.loads(text)
 
     def command(self, pod: str, container: str, namespace: str, words: Sequence[str]) -> Any:
@@ -372,7 +351,7 @@ class Kube:
                 if response.status == 401:
                     self._connection.forget()
                 if response.status >= 400:
-                    raise _error(response, await response.text())
+                    raise error_of(response, await response.text())
                 async for line in _lines(response):
                     event = json.loads(line)
                     if event["type"] == "ERROR":
@@ -388,15 +367,6 @@ def _selectors(labels: str, name: str = "") -> dict[str, str]:
     return {"labelSelector": labels, **by_name} if labels else by_name
 
 
-async def _or_none(call: Any) -> Object | None:
-    try:
-        return dict(await call)
-    except ApiError as error:
-        if error.status == 404:
-            return None
-        raise
-
-
 async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     """Yields lines of any length, because an object may be longer than aiohttp's limit for a line."""
     rest = b""
@@ -405,18 +375,6 @@ async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         for line in whole:
             if line:
                 yield line
-
-
-def _error(response: aiohttp.ClientResponse, text: str) -> ApiError:
-    try:
-        status = json.loads(text)
-        reason, message = status.get("reason") or response.reason or "", status.get("message") or ""
-        causes = (status.get("details") or {}).get("causes") or ()
-        fields = tuple(cause["field"] for cause in causes if cause.get("field"))
-    except (ValueError, AttributeError):
-        reason, message, fields = response.reason or "", text[:300], ()
-    after = response.headers.get("Retry-After", "")
-    return ApiError(response.status, reason, message, float(after) if after.isdecimal() else None, fields)
 
 
 def _key(obj: Object) -> tuple[str, str]:
