@@ -21,20 +21,17 @@ from typing import Any, TypeVar
 import numpy as np
 
 from umbel.algorithms.algorithm import Algorithm
-from umbel.client.explanations import refused, too_few_for_results
 from umbel.core.caller import TRAINING_LOSS
 from umbel.core.columns import first_state, model_metadata
 from umbel.core.coordinator import Coordinator
-from umbel.core.global_model import Arrival, GlobalModel
+from umbel.core.global_model import GlobalModel
 from umbel.core.host import SavedState, Step, complete
 from umbel.core.round_record import RoundRecord
-from umbel.core.silo_state import State
 from umbel.core.task_batch import TaskBatch
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds.attempt import DONE
-from umbel.rounds.members.population import SESSION
 from umbel.rounds.view import View
+from umbel.simulation.answers import EPOCH, AnswerHandler
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import Clients
 from umbel.simulation.network import ReceivedReplies, VirtualNetwork
@@ -43,9 +40,7 @@ from umbel.simulation.population.devices import Devices, Participation
 from umbel.simulation.population.members import members_of
 from umbel.simulation.settings import TEST, SimulationPlan
 from umbel.simulation.snapshot import Saver, Snapshot, named
-from umbel.wire import umbel_pb2 as pb
 
-EPOCH = 1
 NONE = (0, 0)  # in place of round and attempt: no round is open
 
 T = TypeVar("T")
@@ -100,15 +95,14 @@ class Simulator:
         self._tasks: list[do.SendTask] = []
         self._steps: deque[Step] = deque()
         self._released: deque[RoundRecord] = deque()
-        self._arriving: State = {}  # what the client keeps whose update is being handled
         self._open = NONE  # the round and attempt that accept updates
         self._pending = PendingTasks(self._work, self._receive, clients.batch, rounds.updates or 1)
-        self._needs_scalars = bool(strategy.scalars)
         self._buffered = rounds.mode == "Buffered"
 
     def _coordinate(self, saved: Mapping[str, Any]) -> None:
         self._coordinator = self._coordinator_of(saved=saved)
         self._engine, self._feed = self._coordinator.engine, self._coordinator.handle
+        self._answers = AnswerHandler(self._coordinator, self._server, self._network, self.clients, self._complain)
 
     def view(self) -> View:
         return self._engine.view(self.now)
@@ -210,7 +204,7 @@ class Simulator:
                     self._pass_time(visit.at)
                 if self._open != attempt:
                     break
-                self._answer(task, visit.silo, received if visit.share > 0.0 else None, place)
+                self._answers.update(task, visit.silo, received if visit.share > 0.0 else None, place)
                 place += visit.share > 0.0
             self._coordinator.flush()
 
@@ -220,54 +214,8 @@ class Simulator:
             self._pass_time(self._pending.next_at)
         if self._open != NONE and not self._tasks and self._pending and self._pending.next_at <= self.now:
             pending, received, place = self._pending.take()
-            self._answer(pending.task, pending.visit.silo, received, place)
+            self._answers.update(pending.task, pending.visit.silo, received, place)
             self._coordinator.flush()
-
-    def _answer(self, task: SimulatedTask, silo: str, received: ReceivedReplies | None, place: int) -> None:
-        """Tell the engine what a client has sent. ``received``: None if the client has dropped out."""
-        attempt = (task.round, task.attempt)
-        if received is None:
-            self._feed(ev.Left(silo, SESSION))
-            return
-        trained, examined = received.trained, received.examined[place]
-        if place in trained.failed:
-            return self._feed(ev.Declined(silo, *attempt, False, self._why_declined(silo, trained.failed[place])))
-        self._network.sent += 1
-        scalars = trained.scalars[place]
-        if fault := (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault:
-            self._feed(ev.UpdateSpoiled(silo, *attempt, fault))
-            return self._refused(silo, "update", fault)
-        done, planned, gradients = trained.done[place], trained.planned[place], trained.gradients[place]
-        event = ev.UpdateArrived(
-            silo,
-            EPOCH,
-            task.round,
-            task.attempt,
-            done,
-            planned,
-            gradients,
-            examined.norm,
-            scalars,
-            place in trained.cut_short,
-            place in trained.resumed,
-            place in trained.closing,
-        )
-        self._arriving = trained.states[place]
-        columns = trained.columns.get(place, ())
-        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies, None, columns)
-        if refusal := self._coordinator.take_update(arrival):
-            self._refused(silo, "update", refusal.reason)
-
-    def _why_declined(self, silo: str, fault: str) -> str:
-        if fault == DONE:
-            return DONE
-        self._complain(f"{silo}: {fault}")
-        return "DECLINE_ERROR"
-
-    def _refused(self, silo: str, what: str, fault: str) -> None:
-        if fault:
-            why = refused(pb.RejectReason.Value(fault), self.clients.job.max_abs)
-            self._complain(f"{silo}: its {what} is refused, {why}")
 
     def _evaluate(self, tasks: list[do.SendTask]) -> None:
         """Evaluate the model on all invited clients. This takes no virtual time."""
@@ -277,24 +225,12 @@ class Simulator:
         works = (
             TaskBatch(self._received, round, round, silos, (), parameters, self._store.of(silos)) for silos in batches
         )
-        spec = self.clients.plan.job.spec
-        least, test_silos = spec.privacy.min_examples * spec.results.by_silo, spec.test_silos
-        too_small = too_few_for_results(least)
+        test_silos = self.clients.plan.job.spec.test_silos
         for work, answers in self.clients.evaluate_each(works):
             for silo, found in zip(work.silos, answers, strict=True):
-                if isinstance(found, str):
-                    self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, found)))
-                    continue
-                for remark in found.remarks:
-                    self._complain(remark)
-                if found.examples < least:
-                    self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, too_small)))
-                    continue
-                event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
-                if refusal := self._coordinator.take_evaluation(event, found.columns):
-                    self._refused(silo, "evaluation", refusal.reason)
-                elif silo not in test_silos:
-                    self.measured.append(found.metrics)
+                metrics = self._answers.evaluation(silo, round, attempt, found)
+                if metrics is not None and silo not in test_silos:
+                    self.measured.append(metrics)
 
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating the newest model on the central test set."""
@@ -319,7 +255,7 @@ class Simulator:
             return self._tasks.append(action)
         if type(action) is do.Fold:
             self._network.accepted += 1
-            return self._store.propose(action.silo, self._arriving)
+            return self._store.propose(action.silo, self._answers.arriving)
         match action:
             case do.SendCancel() if self._buffered and not action.evaluation:
                 self._pending.cancel(action.silo)

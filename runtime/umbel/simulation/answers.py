@@ -1,0 +1,109 @@
+"""Turns what simulated clients return into the events that a real server makes of their requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from umbel.client.explanations import refused, too_few_for_results
+from umbel.core.coordinator import Coordinator
+from umbel.core.global_model import Arrival, GlobalModel
+from umbel.core.silo_state import State
+from umbel.core.task_batch import Measurement
+from umbel.rounds import events as ev
+from umbel.rounds.attempt import DONE
+from umbel.rounds.members.population import SESSION
+from umbel.simulation.clients import Clients
+from umbel.simulation.network import ReceivedReplies, VirtualNetwork
+from umbel.simulation.pending_tasks import SimulatedTask
+from umbel.wire import umbel_pb2 as pb
+
+EPOCH = 1
+
+
+class AnswerHandler:
+    """Hands the clients' answers to a coordinator, and tells ``complain`` why one was declined or refused.
+
+    Attributes:
+        arriving: The new state of the client whose update is being handled.
+    """
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        server: GlobalModel,
+        network: VirtualNetwork,
+        clients: Clients,
+        complain: Callable[[str], None],
+    ) -> None:
+        spec = clients.plan.job.spec
+        self.arriving: State = {}
+        self._coordinator, self._feed = coordinator, coordinator.handle
+        self._server = server
+        self._network = network
+        self._clients = clients
+        self._complain = complain
+        self._needs_scalars = bool(server.strategy.scalars)
+        self._min_examples = spec.privacy.min_examples * spec.results.by_silo
+
+    def update(self, task: SimulatedTask, silo: str, received: ReceivedReplies | None, place: int) -> None:
+        """Tell the engine what a client has sent. ``received``: None if the client has dropped out."""
+        attempt = (task.round, task.attempt)
+        if received is None:
+            self._feed(ev.Left(silo, SESSION))
+            return
+        trained, examined = received.trained, received.examined[place]
+        if place in trained.failed:
+            return self._feed(ev.Declined(silo, *attempt, False, self._why_declined(silo, trained.failed[place])))
+        self._network.sent += 1
+        scalars = trained.scalars[place]
+        if fault := (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault:
+            self._feed(ev.UpdateSpoiled(silo, *attempt, fault))
+            return self._refused(silo, "update", fault)
+        done, planned, gradients = trained.done[place], trained.planned[place], trained.gradients[place]
+        event = ev.UpdateArrived(
+            silo,
+            EPOCH,
+            task.round,
+            task.attempt,
+            done,
+            planned,
+            gradients,
+            examined.norm,
+            scalars,
+            place in trained.cut_short,
+            place in trained.resumed,
+            place in trained.closing,
+        )
+        self.arriving = trained.states[place]
+        columns = trained.columns.get(place, ())
+        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies, None, columns)
+        if refusal := self._coordinator.take_update(arrival):
+            self._refused(silo, "update", refusal.reason)
+
+    def evaluation(self, silo: str, round: int, attempt: int, found: Measurement | str) -> Mapping[str, float] | None:
+        """Tell the engine what a client has measured, or its fault. Returns the metrics if they were accepted."""
+        if isinstance(found, str):
+            self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, found)))
+            return None
+        for remark in found.remarks:
+            self._complain(remark)
+        if found.examples < self._min_examples:
+            too_small = too_few_for_results(self._min_examples)
+            self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, too_small)))
+            return None
+        event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
+        if refusal := self._coordinator.take_evaluation(event, found.columns):
+            self._refused(silo, "evaluation", refusal.reason)
+            return None
+        return found.metrics
+
+    def _why_declined(self, silo: str, fault: str) -> str:
+        if fault == DONE:
+            return DONE
+        self._complain(f"{silo}: {fault}")
+        return "DECLINE_ERROR"
+
+    def _refused(self, silo: str, what: str, fault: str) -> None:
+        if fault:
+            why = refused(pb.RejectReason.Value(fault), self._clients.job.max_abs)
+            self._complain(f"{silo}: its {what} is refused, {why}")
