@@ -82,25 +82,11 @@ def run_job(
         presenter.note(str(risk))
     if needs_terms(job):
         _write_privacy_files(run, job)
-    manifest = None
-    if debugged:
-        manifest = run.server_state.with_name("debugged.json")
-        debugging.write(debugging.without_time_limits(job), manifest)
-
-    scheme = next(iter(job.spec.server.ports))
+    commands = _command_lines(run, job, identities, debugged)
 
     def make(fork_servers: servers.ForkServers) -> Supervisor:
         return Supervisor(
-            CommandLines(
-                run,
-                identities,
-                job.spec.app.reference,
-                manifest,
-                debugged,
-                scheme,
-                job.spec.strategy.name,
-                needs_terms(job),
-            ),
+            commands,
             identities,
             silos,
             quorum=job.spec.rounds.quorum or 1,
@@ -114,12 +100,24 @@ def run_job(
         )
 
     tables.write_for_silos(run, job)
-    forking = servers.started(run.facts.source, scheme, trains=not job.spec.app.program)
+    forking = servers.started(run.facts.source, commands.scheme, trains=not job.spec.app.program)
     try:
         with forking as fork_servers, debugging.terminal_kept(), measuring(run):
             return supervise(partial(make, fork_servers))
     finally:
         advising.close()
+
+
+def _command_lines(run: RunDirectory, job: FederatedJob, identities: Identities, debugged: str) -> CommandLines:
+    """Returns how server and clients are started. If a silo is debugged, writes a manifest without time limits."""
+    manifest = None
+    if debugged:
+        manifest = run.server_state.with_name("debugged.json")
+        debugging.write(debugging.without_time_limits(job), manifest)
+    spec, scheme = job.spec, next(iter(job.spec.server.ports))
+    return CommandLines(
+        run, identities, spec.app.reference, manifest, debugged, scheme, spec.strategy.name, needs_terms(job)
+    )
 
 
 def _write_privacy_files(run: RunDirectory, job: FederatedJob) -> None:

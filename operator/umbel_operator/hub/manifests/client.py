@@ -46,9 +46,6 @@ def federated_client(
     """``inside``: the server's address for the entrance. ``annotations``: the job's."""
     said = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
-    app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
-    script = app.reference if app.script else ""
-    algorithm = strategy if ":" in strategy else ""
     server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None
     earlier = EarlierJobModel.model_construct(name=continues["name"], uid=continues["uid"]) if continues else None
     spec = SpecModel.model_construct(
@@ -56,15 +53,10 @@ def federated_client(
         silo=participant.name,
         desired_state=desired,
         trust_domain=settings.trust_domain,
-        app=AppModel.model_construct(image=app.image, client=app.client, **_given(script=script, algorithm=algorithm)),
+        app=_app(manifest),
         dataset=participant.dataset,
         resources=ResourcesModel.model_construct(**participant.resources.model_dump(mode="json")),
-        privacy=PrivacyModel.model_construct(
-            # These strategies may publish the update of one silo, which a silo's policy can refuse.
-            min_cohort=1 if strategy in SINGLE_UPDATES else privacy.min_cohort,
-            min_examples=privacy.min_examples,
-            **_given(allow_individual_release=privacy.allow_individual_release),
-        ),
+        privacy=_privacy(manifest),
         active_deadline_seconds=manifest.spec.active_deadline_seconds,
         authorities=bundle,
         **_given(
@@ -90,6 +82,24 @@ def federated_client(
         },
         "spec": spec.model_dump(mode="json", by_alias=True, exclude_unset=True),
     }
+
+
+def _app(manifest: FederatedJob) -> AppModel:
+    """Returns the code that the silo is asked to run."""
+    app, strategy = manifest.spec.app, manifest.spec.strategy.name
+    script = app.reference if app.script else ""
+    algorithm = strategy if ":" in strategy else ""
+    return AppModel.model_construct(image=app.image, client=app.client, **_given(script=script, algorithm=algorithm))
+
+
+def _privacy(manifest: FederatedJob) -> PrivacyModel:
+    privacy = manifest.spec.privacy
+    return PrivacyModel.model_construct(
+        # These strategies may publish the update of one silo, which a silo's policy can refuse.
+        min_cohort=1 if manifest.spec.strategy.name in SINGLE_UPDATES else privacy.min_cohort,
+        min_examples=privacy.min_examples,
+        **_given(allow_individual_release=privacy.allow_individual_release),
+    )
 
 
 def _shortened(text: str, characters: int) -> str:
