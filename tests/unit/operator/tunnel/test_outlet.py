@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from unit.operator.agent.silo import NAMESPACE, World, client, site_file
-from unit.operator.agent.test_relay import client_hello
+from unit.operator.agent.test_client_hello import client_hello
 from unit.operator.tunnel.entrance import LOCAL, SERVER, Hub, serving
 
 from umbel.errors import CliError
