@@ -11,6 +11,8 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
+from wire.lines import until_one_ends
+
 from umbel.wire import pki
 
 HOST = "hub.example.org"
@@ -115,10 +117,4 @@ class InspectingProxy:
                 sink.write(data)
                 await sink.drain()
 
-        tasks = [asyncio.create_task(copy(reader, back)), asyncio.create_task(copy(there, writer))]
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        await until_one_ends(copy(reader, back), copy(there, writer))

@@ -4,12 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Coroutine, Iterator
 from dataclasses import dataclass
 
 PIECE_SECONDS = 0.01  # data are relayed in pieces that take this long on the line
 LATE_SECONDS = 0.2  # the relay may lag this much on a busy machine without slowing the line
 IDLE_SECONDS = 0.005  # after this long without data the line is idle, and its unused capacity is lost
+
+
+async def until_one_ends(*directions: Coroutine[object, object, None]) -> None:
+    """Runs the directions of a connection. When one ends or fails, the others are canceled."""
+    tasks = [asyncio.create_task(direction) for direction in directions]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 @dataclass(frozen=True)
@@ -69,14 +80,8 @@ class Shaped:
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
             onward_reader, onward_writer = await asyncio.open_connection(host, int(port), limit=64 * 1024)
             with contextlib.closing(onward_writer):
-                ways = [self._pass(reader, onward_writer, up=True), self._pass(onward_reader, writer, up=False)]
-                copying = [asyncio.create_task(way) for way in ways]
-                try:
-                    await asyncio.wait(copying, return_when=asyncio.FIRST_COMPLETED)
-                finally:
-                    for way in copying:
-                        way.cancel()
-                    await asyncio.gather(*copying, return_exceptions=True)
+                up, down = self._pass(reader, onward_writer, up=True), self._pass(onward_reader, writer, up=False)
+                await until_one_ends(up, down)
         writer.transport.abort()
 
     async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, up: bool) -> None:
