@@ -20,7 +20,11 @@ Address = tuple[str, int]
 
 
 class Directory:
-    """Who may reach what. ``join``, ``api``: the addresses of the join service and the API server, inside the hub."""
+    """Tells the entrance a silo's key, and the address inside the hub to which a caller's tunnel may lead.
+
+    Anyone may reach the join service, at ``join``. A silo that has proved who it is may also reach the API server, at
+    ``api``, and the servers of its own jobs.
+    """
 
     def __init__(self, join: Address, api: Address) -> None:
         self._join, self._api = join, api

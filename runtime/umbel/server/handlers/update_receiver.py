@@ -168,8 +168,19 @@ class UpdateReceiver:
         def counted() -> None:
             self._traffic.residences.append(self._clock() - update.since)
 
+        epoch, round, attempt = upload.token
         event = ev.UpdateArrived(
-            upload.silo, *upload.token, 0, 0, False, 0.0, {}, False, header.resumed, header.closing
+            silo=upload.silo,
+            epoch=epoch,
+            round=round,
+            attempt=attempt,
+            steps_done=0,
+            steps_planned=0,
+            gradients=False,
+            norm=0.0,
+            scalars={},
+            resumed=header.resumed,
+            closing=header.closing,
         )
         arrival = Arrival(event, update.buffer, columns=tuple(header.columns))
         await self._driver.ready_for(arrival.event)

@@ -1,4 +1,4 @@
-"""Who reaches what through the entrance, within which limits, and for how long."""
+"""The entrance connects a caller only to its own targets, limits its connections, and ends them with its permission."""
 
 from __future__ import annotations
 
