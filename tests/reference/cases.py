@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -256,9 +256,15 @@ def runs(case: Case) -> bool:
     return joins and consents and pairs_of(case).isdisjoint(REFUSED) and not (case.weights and case.uniform)
 
 
-def draw(axes: dict[str, tuple[Any, ...]], kind: type[Case] = Case, earlier: Sequence[Case] = ()) -> list[Case]:
+def draw(
+    axes: dict[str, tuple[Any, ...]],
+    kind: type[Any] = Case,
+    earlier: Sequence[Case] = (),
+    refused: Iterable[Any] = REFUSED,
+    runs: Callable[[Any], bool] = runs,
+) -> list[Any]:
     """Each pair that is still missing gets a job whose other values are random."""
-    choose, seen, cases = random.Random(0).choice, set(REFUSED).union(*map(pairs_of, earlier)), list(earlier)
+    choose, seen, cases = random.Random(0).choice, set(refused).union(*map(pairs_of, earlier)), list(earlier)
     for pair in all_pairs(axes):
         while pair not in seen:
             if runs(case := kind(**{axis: choose(values) for axis, values in axes.items()} | dict(pair))):
