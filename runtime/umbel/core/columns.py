@@ -51,6 +51,8 @@ class Columns:
 
     def take(self, silo: str, names: Sequence[str]) -> bool:
         """Returns False if a name has had another position."""
+        if self.wanted and self._key == COLUMNS and has_other_order(self._saved, names):
+            return False
         names = self._sent(names)  # a simulated silo gives the names themselves
         positions = {name: at for at, name in enumerate(names)}
         if not self.wanted or len(positions) < len(names):
@@ -80,6 +82,11 @@ class Columns:
 
     def state(self) -> dict[str, list[str]]:
         return dict(self._saved)
+
+
+def has_other_order(state: Mapping[str, Any], names: Sequence[str]) -> bool:
+    """Whether these names contradict the ranks that a job with masks or noise has left. For a job that continues it."""
+    return bool(names and state.get(RANKS)) and ranks(names) != list(state[RANKS])
 
 
 def first_state(columns: Sequence[str]) -> dict[str, Any]:

@@ -15,6 +15,8 @@ from umbel.client.protection import Protection
 from umbel.privacy.terms import NoiseTerms, PrivacyFile
 from umbel.sdk.data_names import COLUMNS
 
+NOISE = NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3)
+
 
 class Naming(Adding):
     def fit(self, parameters, ctx):
@@ -24,15 +26,20 @@ class Naming(Adding):
 
 @pytest.mark.parametrize(
     ("asks", "hides", "sent"),
-    [(True, False, ["pressure", "age"]), (False, False, []), (True, True, ["#00001", "#00000"])],
+    [
+        (True, "", ["pressure", "age"]),
+        (False, "", []),
+        *((True, source, ["#00001", "#00000"]) for source in ("terms", "server")),
+    ],
 )
 async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, monkeypatch, asks, hides, sent):
-    monkeypatch.setattr(Protection, "hides_rows", hides)  # the fake server has no masks; see the next test
+    monkeypatch.setattr(Protection, "hides_rows", hides == "terms")  # the fake server has no masks; see the next test
     server = FakeServer({"w": np.zeros(3, np.float32)})
     running = asyncio.create_task(member(Naming(), server, tmp_path).run())
     try:
         session, message = await server.sessions.get(), server.welcome()
         message.welcome.features.extend([COLUMNS] * asks)
+        message.welcome.noise_json = NOISE.text if hides == "server" else ""
         session.say(message)
         session.say(server.task(1))
         header, _ = await server.updates.get()
@@ -42,8 +49,8 @@ async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, mo
     assert list(header.columns) == sent
 
 
-@pytest.mark.parametrize("terms", [PLAIN, MASKED, replace(PLAIN, noise=NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3))])
-def test_the_approved_terms_decide_and_not_the_server(tmp_path, monkeypatch, terms):
+@pytest.mark.parametrize("terms", [PLAIN, MASKED, replace(PLAIN, noise=NOISE)])
+def test_the_approved_terms_hide_the_names_whatever_the_server_says(tmp_path, monkeypatch, terms):
     monkeypatch.setattr("umbel.client.masked_tasks.MaskedTasks", lambda *_, **__: PlainAggregation())  # needs no keys
     (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms).text)
     assert Protection(file, "north", tmp_path).hides_rows == (terms is not PLAIN)

@@ -11,6 +11,7 @@ from typing import Any
 
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
+from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState
@@ -49,6 +50,9 @@ def take_over(
     if agreed and declared and agreed != declared:
         remedy = "list these in spec.data.features, in this order"
         raise _refusal(f"job {job.spec.continue_from} was trained on the columns {listed(agreed)}; {remedy}")
+    if has_other_order(loaded.state, declared):
+        remedy = "list them in spec.data.features as its DataFrames had them"
+        raise _refusal(f"job {job.spec.continue_from} was trained on columns in another order; {remedy}")
     own = store.directory.parent
     for source in (*earlier.glob("history.jsonl"), *earlier.glob("best/model-*")):
         copy = own / source.relative_to(earlier)
