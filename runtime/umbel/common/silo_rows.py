@@ -46,7 +46,7 @@ MISSED = {  # why a silo took no part, by its last state
     DENIED: "the job was denied there; ask the silo's administrator why, or remove the silo from spec.silos",
     WAITING_FOR_TURN: "it was busy with other jobs; run the job again when the silo is free",
 }
-NOT_IN_A_ROUND = "no round used its work, because it was absent, too late, refused or never selected; " + ASK_FOR_LOG
+NOT_IN_A_ROUND = "no round was committed, or the silo was absent, too late, refused or never selected; " + ASK_FOR_LOG
 
 
 @dataclass(frozen=True, slots=True)
