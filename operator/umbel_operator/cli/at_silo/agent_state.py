@@ -14,6 +14,8 @@ from click.core import ParameterSource
 from umbel.errors import CliError
 from umbel_operator import access, kube
 from umbel_operator.agent.backends import selection
+from umbel_operator.agent.join import decisions
+from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.privacy.store import DamagedRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile, check_backend, load
 from umbel_operator.cli.at_silo import finding
@@ -108,7 +110,10 @@ class AgentState:
         selection.check_options(backend, of_clusters)
         if backend == "kubernetes" and state_dir is not None:
             raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
-        return cls(site, backend, state_dir, kubeconfig, namespace, context)
+        state = cls(site, backend, state_dir, kubeconfig, namespace, context)
+        if backend != "kubernetes":
+            _check_silo(state.folder, site.silo)
+        return state
 
     def connect(self) -> kube.Kube:
         """Returns a connection to the silo's cluster. Raises AccessError."""
@@ -137,6 +142,19 @@ class AgentState:
             return await work(self.site.silo, SiloNamespace(api, self.namespace or api.access.namespace))
         finally:
             await api.close()
+
+
+def _check_silo(folder: Path, silo: str) -> None:
+    """Raises CliError if the agent in ``folder`` has joined as another silo, as after a variable was left set."""
+    try:
+        kept = decisions.read(FileStore(folder).path.read_text(), str(folder))
+    except (OSError, ValueError, decisions.JoinError):  # the commands also work without a readable membership
+        return
+    if kept.joined and kept.silo != silo:
+        raise CliError(
+            f"{folder}: belongs to silo {kept.silo}, but the site file to silo {silo}; "
+            "give --site and --state-dir of the same silo"
+        )
 
 
 def _connect(kubeconfig: Path | None, context: str | None) -> kube.Kube:

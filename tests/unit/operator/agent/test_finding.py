@@ -15,6 +15,8 @@ from unit.operator.api_fake import Api
 
 from umbel_operator import kube
 from umbel_operator.agent.backends.selection import open_backend
+from umbel_operator.agent.join.decisions import HubMembership
+from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.settings.site import load
 from umbel_operator.cli.at_silo.agent_state import AgentState
 
@@ -81,6 +83,18 @@ def test_a_state_directory_from_the_environment(tmp_path: Path, monkeypatch: pyt
     assert f"no state of this job in {tmp_path / 'shared'}" in umbel("agent", "logs", "ct", fails=True)
     site.unlink()
     assert "is gone; give --site" in umbel("agent", "pending", fails=True)
+
+
+def test_the_folder_of_another_silo_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    north, south = ran(tmp_path, "north", tmp_path / "shared"), ran(tmp_path, "south")
+    store = FileStore(tmp_path / "shared")
+    asyncio.run(store.save(HubMembership("north", "", "", "", "", "", kubeconfig="given")))
+    monkeypatch.setenv("UMBEL_STATE_DIR", str(tmp_path / "shared"))
+    for command in (["fingerprint"], ["pending"], ["approve", "ct"], ["logs", "ct"]):
+        assert "belongs to silo north" in umbel("agent", *command, "--site", south, fails=True)
+    key = umbel("agent", "fingerprint", "--site", north)
+    store.path.write_text("damaged")
+    assert umbel("agent", "fingerprint") == key
 
 
 def test_an_agent_in_a_cluster(cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
