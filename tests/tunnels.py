@@ -31,7 +31,7 @@ class InspectingProxy:
     has no TLS, as behind an ingress.
 
     ``seen``: what callers have sent, after the outer TLS. ``edit`` changes that. ``cut_after``: it cuts each connection
-    that has carried this many bytes. ``cuts``: how often it has.
+    that has carried this many bytes. ``cuts``: how often it has. ``wrong_password``: its status for that.
     """
 
     def __init__(self, folder: Path, port: int, trusted: str | None = None) -> None:
@@ -42,6 +42,7 @@ class InspectingProxy:
         self.seen = bytearray()
         self.edit: Callable[[bytes], bytes] = lambda data: data
         self.cut_after, self.cuts = float("inf"), 0
+        self.wrong_password = 407
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -87,7 +88,7 @@ class InspectingProxy:
             stack.callback(writer.transport.abort)
             head = await reader.readuntil(b"\r\n\r\n")
             status = 200 if head.startswith(f"CONNECT {HOST}:443 ".encode()) else 403
-            status = status if base64.b64encode(ACCOUNT.encode()) in head else 407
+            status = status if base64.b64encode(ACCOUNT.encode()) in head else self.wrong_password
             writer.write(f"HTTP/1.1 {status} Said\r\n\r\n".encode())
             if status == 200:
                 await writer.start_tls(self._context)

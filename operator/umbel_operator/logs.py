@@ -7,6 +7,7 @@ import datetime
 import json
 import logging
 import sys
+import time
 
 FIELDS = frozenset(
     (
@@ -26,6 +27,7 @@ FIELDS = frozenset(
     )
 )
 ERROR_CHARACTERS = 500
+LINES_PER_MINUTE = 20  # of one `BoundedWarnings`
 
 logger = logging.getLogger("umbel.operator")
 
@@ -69,6 +71,21 @@ def warning(event: str, **fields: object) -> None:
 def error(event: str, *, trace: bool = False, **fields: object) -> None:
     """``trace``: adds the traceback of a bug; only within an except clause."""
     _log(logging.ERROR, event, fields, trace=trace)
+
+
+class BoundedWarnings:
+    """For warnings that others can cause at any rate. In a minute, it logs each line once, and only a few lines."""
+
+    def __init__(self) -> None:
+        self._since = float("-inf")
+        self._logged: list[tuple[str, dict[str, object]]] = []
+
+    def warning(self, event: str, **fields: object) -> None:
+        if (now := time.monotonic()) - self._since >= 60:
+            self._since, self._logged = now, []
+        if (event, fields) not in self._logged and len(self._logged) < LINES_PER_MINUTE:
+            self._logged.append((event, fields))
+            warning(event, **fields)
 
 
 def _log(level: int, event: str, fields: dict[str, object], *, trace: bool = False) -> None:

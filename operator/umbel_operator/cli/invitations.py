@@ -31,8 +31,11 @@ LOOK_SECONDS = 1.0
 
 async def invite(kube: Kube, silo: str, namespace: str, url: str, now: float) -> Bundle:
     """An earlier invitation of this silo becomes invalid, and an agent that has joined or was added loses its access.
-    Raises ApiError."""
+    Raises ApiError or CliError."""
     told = await _published(kube, namespace)
+    entrance = told[address.URL]
+    if url.startswith("https://") and joining.is_entrance(entrance) and _place(url) == _place(entrance):
+        raise CliError(f"--hub-url {url}: that is the hub's entrance; leave the option out, or write {entrance}")
     token, expires = secrets.token_urlsafe(TOKEN_BYTES), now + LIFE_SECONDS
     known = await kube.get(SILO, silo) is not None
     await silo_access.make_silo(kube, silo, manager=MANAGER)
@@ -50,6 +53,11 @@ async def invite(kube: Kube, silo: str, namespace: str, url: str, now: float) ->
         token=token,
         expires=timestamp(expires),
     )
+
+
+def _place(url: str) -> str:
+    """Returns the host, and the port unless it is 443."""
+    return url.partition("://")[2].partition("/")[0].lower().removesuffix(":443")
 
 
 async def _published(kube: Kube, namespace: str) -> dict[str, str]:

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import functools
 import os
+import re
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
@@ -96,10 +97,24 @@ async def dial(entrance: Entrance, target: str) -> AsyncIterator[Tunnel]:
 
     within = aiohttp.ClientTimeout(total=OPEN_SECONDS)
     async with contextlib.AsyncExitStack() as stack:
-        session = aiohttp.ClientSession(timeout=within, middlewares=(aborted_in_the_end,))
+        session = aiohttp.ClientSession(timeout=within, middlewares=(_not_redirected, aborted_in_the_end))
         socket = await _connect(await stack.enter_async_context(session), entrance)
         stack.push_async_callback(carry.close, socket)
         yield Tunnel(socket, await _request(socket, entrance, target))
+
+
+async def _not_redirected(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """A silo connects to one address. aiohttp's WebSockets follow redirects, and have no option against that."""
+    response = await handler(request)
+    if not 300 <= response.status < 400:
+        return response
+    response.close()
+    host = re.match(r"https?://([\w.:-]{1,260})(?:[/?#]|$)", response.headers.get("Location", ""), re.ASCII)
+    raise TunnelError(
+        WEBSOCKET,
+        f"the request is redirected to {host[1] if host else 'another page'} (status {response.status}), which Umbel "
+        f"does not follow; have the hub's ingress and the proxy pass on {protocol.PATH} without a login or a redirect",
+    )
 
 
 def _abort(transport: asyncio.Transport) -> None:
@@ -165,7 +180,7 @@ def _explained(error: Exception, entrance: Entrance, proxy: str | None) -> Tunne
     if isinstance(error, aiohttp.ClientSSLError):
         return TunnelError(TLS, f"{where} does not answer with TLS; compare the URL's port with the hub's")
     if isinstance(error, aiohttp.ClientResponseError) and error.request_info.method == "CONNECT":
-        if error.status == 407:
+        if error.status in (401, 407):  # tinyproxy answers a wrong password with 401
             remedy = "write HTTPS_PROXY=http://user:password@host:port"
             return TunnelError(PROXY, f"{via} wants a password, or refuses the one given; {remedy}")
         return TunnelError(PROXY, f"{via} does not connect to {where} (status {error.status}); have it allow that")
@@ -195,8 +210,9 @@ def _certificate_fault(error: Exception, host: str) -> str:
             "entrance.tlsSecret), or the proxy does if it inspects TLS"
         )
     return (
-        f"an unknown CA has signed the certificate of {host}; if a proxy inspects TLS, name its CA in {CA_VARIABLE} "
-        "(the chart's outlet.authorities)"
+        f"an unknown CA has signed the certificate of {host}; if a proxy inspects TLS or the hub uses a private CA, "
+        f"name that CA in {CA_VARIABLE} (the chart's outlet.authorities); otherwise the hub's ingress serves another "
+        "certificate, so compare the URL, and have the hub's administrator check entrance.tlsSecret"
     )
 
 

@@ -44,6 +44,7 @@ class Relay:
         self._open: dict[asyncio.Task[None], tuple[str, str] | None] = {}  # the server's name, and the caller
         self._listening: list[asyncio.Server] = []
         self._watching: asyncio.Task[None] | None = None
+        self._warn = logs.BoundedWarnings().warning  # a client tries again several times a second
 
     async def start(self, host: str, port: int) -> int:
         """Listens there, and returns the port. Raises OSError."""
@@ -90,14 +91,14 @@ class Relay:
         task = asyncio.current_task()
         assert task is not None
         if len(self._open) >= self._limit:
-            logs.warning(f"the relay has its {self._limit} connections; with Slurm, raise slurm.relay.connections")
+            self._warn(f"the relay has its {self._limit} connections; with Slurm, raise slurm.relay.connections")
             writer.transport.abort()
             return
         self._open[task] = None
         try:
             await self._serve((reader, writer), task)
         except (OSError, TimeoutError, ValueError, EOFError, dial.TunnelError) as error:
-            logs.warning("a relayed connection ended early", error=str(error) or type(error).__name__)
+            self._warn("a relayed connection ended early", error=str(error) or type(error).__name__)
         except asyncio.CancelledError:
             pass  # cancelled by `look` or `close`, and nobody waits for this task
         finally:

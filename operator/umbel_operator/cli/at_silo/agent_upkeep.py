@@ -84,7 +84,10 @@ def check_command(
     If the silo uses the hub's entrance, the way there is tried step by step, up to the first step that fails.
     """
     if join is not None:
-        return _show(asyncio.run(check.way(_entrance_of(join))))
+        code = _show(asyncio.run(check.way(_entrance_of(join))))
+        if not code:
+            click.echo("the invitation itself was not checked: it may be used, expired or revoked")
+        return code
     as_kubectl = site_file is None
     if site_file is not None:
         site = load(site_file, backend)

@@ -141,6 +141,7 @@ class EntranceService:
         self._silo_rates = RateLimits(limits.silo_per_minute, 100 * limits.silo_per_minute, now)
         self._stranger_rates = RateLimits(limits.stranger_per_minute, 10 * limits.stranger_per_minute, now)
         self._open: dict[str, dict[asyncio.Task[None], Permit]] = {}  # by silo
+        self._warn = logs.BoundedWarnings().warning
         self._asked = Counter("fl_entrance_requests", "Requests for a tunnel.", ["outcome"], registry=registry)
         self._tunnels = Gauge("fl_entrance_tunnels", "Open tunnels.", ["target"], registry=registry)
         self._bytes = Counter("fl_entrance_bytes", "Bytes in both directions.", ["target"], registry=registry)
@@ -174,17 +175,17 @@ class EntranceService:
         socket = web.WebSocketResponse(
             protocols=(protocol.SUBPROTOCOL,), compress=False, max_msg_size=carry.MESSAGE_BYTES
         )
-        if socket.can_prepare(http).protocol is None:
-            self._asked.labels(protocol.MALFORMED).inc()
-            raise web.HTTPUpgradeRequired(text=f"open a WebSocket with the subprotocol {protocol.SUBPROTOCOL}\n")
         origin, transport = self._address_of(http), http.transport
+        if socket.can_prepare(http).protocol is None:
+            self._note_refusal(protocol.MALFORMED, origin)
+            raise web.HTTPUpgradeRequired(text=f"open a WebSocket with the subprotocol {protocol.SUBPROTOCOL}\n")
         try:
             await socket.prepare(http)
             permit = await self._admit(socket, origin)
             with (self._silos if permit.silo else self._strangers).take(permit.caller):
                 await self._serve(socket, permit)
         except TunnelRefused as refused:
-            self._asked.labels(refused.verdict.refused).inc()
+            self._note_refusal(refused.verdict.refused, origin)
             with contextlib.suppress(OSError):
                 await socket.send_str(refused.verdict.model_dump_json())
         except OSError:
@@ -195,6 +196,11 @@ class EntranceService:
             if transport is not None and transport.get_write_buffer_size():
                 transport.abort()  # or a caller that reads nothing would keep it open
         return socket
+
+    def _note_refusal(self, reason: str, origin: str) -> None:
+        self._asked.labels(reason).inc()
+        if reason != protocol.UNREACHABLE:  # not the caller's fault
+            self._warn("a caller was refused", reason=reason, address=origin)
 
     def _address_of(self, http: web.Request) -> str:
         """Only the last entries of the header count, because a caller can send it with any others."""

@@ -8,11 +8,13 @@ import dataclasses
 import random
 import socket
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
 from unit.operator.tunnel.entrance import LOCAL, SERVER, Hub, serving
 
+from umbel_operator import logs
 from umbel_operator.hub.entrance import service
 from umbel_operator.hub.entrance.service import EntranceLimits
 from umbel_operator.tunnel import carry, protocol
@@ -103,6 +105,18 @@ async def test_malformed_requests_are_refused() -> None:
         async with challenged(hub) as (websocket, _):
             await websocket.send_bytes(bytes(carry.MESSAGE_BYTES + 1))
             assert (await websocket.receive()).type is not aiohttp.WSMsgType.TEXT
+
+
+async def test_the_log_names_a_few_refused_callers_in_a_minute(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(logs, "LINES_PER_MINUTE", 2)
+    async with serving(proxies=1) as hub:
+        for now, caller in ((0, "a"), (1, "a"), (2, "b"), (59, "c"), (60, "a")):
+            monkeypatch.setattr(logs, "time", SimpleNamespace(monotonic=lambda now=now: now))
+            await refusal(hub, '{"target": "api"}', caller)
+    logged = [vars(record)["fields"] for record in caplog.records if record.message == "a caller was refused"]
+    assert logged == [{"reason": protocol.NOT_JOINED, "address": caller} for caller in "aba"]
 
 
 async def test_bytes_arrive_whole_also_after_one_side_has_ended() -> None:

@@ -12,6 +12,8 @@ from types import SimpleNamespace
 
 import aiohttp
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from commands import umbel
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -105,6 +107,46 @@ async def test_an_ingress_that_changes_the_request(behind: InspectingProxy, old:
     assert words in fault
 
 
+async def test_a_proxy_that_answers_a_wrong_password_with_401(
+    behind: InspectingProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    behind.wrong_password = 401
+    monkeypatch.setenv("https_proxy", f"http://silo:wrong@{behind.address}")
+    tried, fault = await steps(Entrance(BUNDLE.url, BUNDLE.authorities))
+    assert tried == ["proxy"]
+    assert "wants a password, or refuses the one given" in fault
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+@pytest.mark.parametrize(
+    ("location", "named"),
+    [("http://{}/v1/tunnel?s3cret", "{}"), ("/login?s3cret", "another page"), ("http://me:s3cret@{}/", "another page")],
+    ids=["another host", "the same host", "a password"],
+)
+async def test_no_redirect_is_followed(status: int, location: str, named: str) -> None:
+    asked = []
+
+    async def redirect(request: web.BaseRequest) -> web.Response:
+        asked.append(request.path)
+        return web.Response(status=status, headers={"Location": location.format(other)})
+
+    async with serving() as hub, RawTestServer(redirect) as ingress:
+        other = f"127.0.0.1:{hub.port}"
+        tried, fault = await steps(Entrance(f"ws://127.0.0.1:{ingress.port}", BUNDLE.authorities))
+        assert (asked, hub.count("requests_total", outcome="Opened")) == (["/v1/tunnel"], 0)
+    assert tried[-1] == "WebSocket"
+    assert f"redirected to {named.format(other)} (status {status})" in fault
+    assert "s3cret" not in fault
+
+
+async def test_an_ingress_that_serves_its_default_certificate(tmp_path: Path) -> None:
+    async with serving(context=server_context(pki.Authority.generate(), "default.test", tmp_path)) as hub:
+        tried, fault = await steps(hub.stranger)
+    assert tried[-1] == "outer TLS"
+    assert "a private CA" in fault
+    assert "the hub's ingress serves another certificate" in fault
+
+
 async def test_a_replaced_ca_file_is_read_again(behind: InspectingProxy) -> None:
     right = behind.ca_file.read_bytes()
     behind.ca_file.write_bytes(pki.Authority.generate().bundle + b"\n" * 16)  # of another size
@@ -184,7 +226,8 @@ async def test_the_command_tries_an_invitation(behind: InspectingProxy, tmp_path
     async with serving() as hub:
         behind.port = hub.port
         said = await asyncio.to_thread(umbel, "agent", "check", "--join", path)
-    assert said == "proxy: good\nouter TLS: good\nWebSocket: good\nclock: good\n"
+    assert said.startswith("proxy: good\nouter TLS: good\nWebSocket: good\nclock: good\n")
+    assert said.splitlines()[-1].startswith("the invitation itself was not checked")
 
 
 @pytest.mark.parametrize(

@@ -75,6 +75,12 @@ async def test_a_server_that_is_called_like_the_api_is_not_reached() -> None:
         assert await answer(port, "api") == b""
 
 
+async def test_a_client_that_tries_again_causes_one_line(caplog: pytest.LogCaptureFixture) -> None:
+    async with serving() as hub, outlet(hub, routes_of_pods([pod("digits", LOCAL)])) as (_, port):
+        assert [await answer(port, SERVER) for _ in range(3)] == [b""] * 3
+    assert caplog.messages.count("a relayed connection ended early") == 1
+
+
 async def test_a_connection_ends_with_its_pod_and_not_with_another() -> None:
     table = routes_of_pods([pod("digits", LOCAL)])
     async with serving() as hub, outlet(hub, table) as (relay, port):
