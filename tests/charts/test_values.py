@@ -60,7 +60,8 @@ def test_lint(chart: Path) -> None:
         (charts.SILO, "site.pods.ceilings.cpu=many", "at '/site/pods/ceilings/cpu'"),
         (charts.SILO, "site.network.egress[0].ports={70000}", "at '/site/network/egress/0/ports/0'"),
         (charts.SILO, "site.slurm.partition=x", "at '/site': additional properties 'slurm' not allowed"),
-        (charts.SILO, "site.policy.approval=Auto", "site.policy has approval Auto and no clients: list what"),
+        (charts.SILO, "site.policy.approval=Auto", "site.policy has approval Auto and no clients, namespaces, jobs: "),
+        (charts.SILO, "site.policy.approval=Auto,site.policy.jobs={a}", "Auto and no clients, namespaces: list what"),
         (charts.SILO, "site.policy.requireDigest=false", "site.policy has requireDigest false under approval Manual"),
         (
             charts.SILO,

@@ -43,10 +43,14 @@
 {{- if and (eq (.approval | default "Manual") "Manual") (hasKey . "requireDigest") (not .requireDigest) }}
 {{- fail "site.policy has requireDigest false under approval Manual: a tag may be another image than the one approved; leave it out, or write approval Auto" }}
 {{- end }}
+{{- $missing := list }}
 {{- range list "clients" "namespaces" "jobs" }}
-{{- if and (eq ($policy.approval | default "Manual") "Auto") (not (hasKey $policy .)) }}
-{{- fail (printf "site.policy has approval Auto and no %s: list what may run without approval, ['*'] for everything" .) }}
+{{- if not (hasKey $policy .) }}
+{{- $missing = append $missing . }}
 {{- end }}
+{{- end }}
+{{- if and (eq (.approval | default "Manual") "Auto") $missing }}
+{{- fail (printf "site.policy has approval Auto and no %s: list what may run without approval, ['*'] for everything" (join ", " $missing)) }}
 {{- end }}
 {{- end }}
 {{- with .Values.hub.kubeconfig }}
