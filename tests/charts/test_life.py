@@ -102,7 +102,8 @@ def test_the_runbooks_commands_show_something_and_do_no_harm(running: Installed,
     restarts the operator, so they come last."""
     runbooks = "".join(page.read_text() for page in sorted((ROOT / "docs/runbooks").iterdir()))
     found = set(re.findall(r"`(kubectl [^`]+|umbel (?:hub status|model (?:get|logs|ls))[^`]*)`", runbooks))
-    found.remove(f"kubectl -n {SYSTEM} logs deploy/umbel-entrance")  # this hub has none
+    of_the_entrance = f"kubectl -n {SYSTEM} logs -l app.kubernetes.io/name=umbel-entrance --prefix --tail=100"
+    found.remove(of_the_entrance)  # this hub has none
     terminal = Terminal(tmp_path, running.node.name, {**os.environ, "KUBECONFIG": str(running.node.kubeconfig)})
     commands = sorted(found, key=lambda command: (" delete " in command or " restart " in command, command))
     assert commands[-1] == "kubectl delete pod JOB-server-0"

@@ -26,6 +26,7 @@ from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning import job_stage, plan, reconcile, server_pod, timing
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos import silo_registry
+from umbel_operator.tunnel import carry
 
 from .text import ROOT, items
 
@@ -152,6 +153,11 @@ TIMES = {
         s(agent.STUCK_SECONDS),
         minutes(agent.STUCK_SECONDS + CHART_PROBE),
     ],
+    "The entrance and the outlet: All replicas are down, or the ingress refuses new connections.": [
+        s(max(Timing().longest_retry, kube.PAUSE_SECONDS[1]))
+    ],
+    "The entrance and the outlet: The way to the entrance goes silent.": [s(UNHEARD + GONE)],
+    "The entrance and the outlet: The outlet ends.": [s(Timing().longest_retry)],
     "Everything at once: The whole hub cluster restarts.": [s(timing.RETRY_SECONDS[1])],
 }
 
@@ -197,3 +203,7 @@ def test_the_charts_probes(chart: str) -> None:
 
 def test_the_lease_duration_equals_the_hubs_silence_limit() -> None:
     assert heartbeat.LEASE_SECONDS == silo_registry.SILENT_SECONDS
+
+
+def test_the_idle_timeout_that_needs_no_change() -> None:
+    assert f"idle timeout above {carry.KEEP_ALIVE_SECONDS:g} s" in (ROOT / "docs/hub/entrance.md").read_text("utf-8")
