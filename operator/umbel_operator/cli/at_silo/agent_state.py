@@ -109,7 +109,8 @@ class AgentState:
         backend = backend_of(site, backend)
         selection.check_options(backend, of_clusters)
         if backend == "kubernetes" and state_dir is not None:
-            raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
+            remedy = "leave it out, and unset UMBEL_STATE_DIR"
+            raise CliError(f"--state-dir: is not where an agent in a cluster keeps its state; {remedy}")
         state = cls(site, backend, state_dir, kubeconfig, namespace, context)
         if backend != "kubernetes":
             _check_silo(state.folder, site.silo)
