@@ -14,6 +14,7 @@ from umbel.runner import restarts as of_a_run
 from umbel.server.initial_model import INITIAL_SECONDS
 from umbel.wire import pki
 from umbel.wire.grpc import keepalive as grpc_keepalive
+from umbel.wire.http import listener, model, sessions
 from umbel_operator import health, kube, silo_access
 from umbel_operator.agent import agent, credentials, heartbeat, worker
 from umbel_operator.agent.backends.kubernetes import diagnosis
@@ -84,7 +85,11 @@ TIMES = {
     "A silo's client: The machine or the network is lost, or the process is frozen.": [
         s(ASK),
         s(ANSWER),
+        s(listener.WAIT_SECONDS),
+        s(sessions.GONE_SECONDS),
         s(UNHEARD + GONE),
+        s(listener.WAIT_SECONDS + sessions.GONE_SECONDS + GONE),
+        s(max(model.STALL_SECONDS, listener.ADVISED_WAIT_SECONDS) + sessions.GONE_SECONDS + GONE),
     ],
     "A silo's client: Only the connection is lost.": [s(Timing().first_retry), s(Timing().longest_retry)],
     "A silo's client: The process ends (silo of processes).": [
@@ -94,7 +99,6 @@ TIMES = {
         s(restarts.FIRST_SECONDS),
     ],
     "A silo's client: The process ends (`umbel run`).": [s(*of_a_run.PAUSES), s(of_a_run.STEADY_SECONDS)],
-    "A silo's client: The node is lost.": [s(UNHEARD + GONE)],
     "A silo's client: The client cannot start: image, volume, resources.": [s(diagnosis.PENDING_SECONDS)],
     "A job's server: The process ends or is killed.": [s(Timing().longest_retry)] * 2,
     "A job's server: It is frozen.": [
@@ -156,7 +160,6 @@ TIMES = {
     "The entrance and the outlet: All replicas are down, or the ingress refuses new connections.": [
         s(max(Timing().longest_retry, kube.PAUSE_SECONDS[1]))
     ],
-    "The entrance and the outlet: The way to the entrance goes silent.": [s(UNHEARD + GONE)],
     "The entrance and the outlet: The outlet ends.": [s(Timing().longest_retry)],
     "Everything at once: The whole hub cluster restarts.": [s(timing.RETRY_SECONDS[1])],
 }
