@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import secrets
 import time
 from collections import Counter as Tally
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 
 import aiohttp
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 from cryptography.hazmat.primitives.asymmetric import ec
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
@@ -127,6 +129,12 @@ class Permit:
     address: Address
 
 
+def _is_own_fault(record: logging.LogRecord) -> bool:
+    """aiohttp would log every malformed request and every unknown subprotocol, in the caller's words."""
+    error = record.exc_info[1] if record.exc_info else None
+    return record.levelno >= logging.ERROR and not isinstance(error, HttpProcessingError)
+
+
 class EntranceService:
     """Serves the WebSockets. ``proxies``: how many proxies of the hub, such as its ingress, add to X-Forwarded-For."""
 
@@ -141,7 +149,7 @@ class EntranceService:
         self._silo_rates = RateLimits(limits.silo_per_minute, 100 * limits.silo_per_minute, now)
         self._stranger_rates = RateLimits(limits.stranger_per_minute, 10 * limits.stranger_per_minute, now)
         self._open: dict[str, dict[asyncio.Task[None], Permit]] = {}  # by silo
-        self._warn = logs.BoundedWarnings().warning
+        self._warn, self._warn_of_target = logs.BoundedWarnings().warning, logs.BoundedWarnings().warning
         self._asked = Counter("fl_entrance_requests", "Requests for a tunnel.", ["outcome"], registry=registry)
         self._tunnels = Gauge("fl_entrance_tunnels", "Open tunnels.", ["target"], registry=registry)
         self._bytes = Counter("fl_entrance_bytes", "Bytes in both directions.", ["target"], registry=registry)
@@ -160,6 +168,8 @@ class EntranceService:
         async def is_up(_: web.Request) -> web.Response:  # the health checks of many load balancers ask for /
             return web.Response(text="This is the entrance of an Umbel hub.\n")
 
+        for name in ("aiohttp.server", "aiohttp.websocket"):
+            logging.getLogger(name).addFilter(_is_own_fault)
         app = web.Application(client_max_size=protocol.MESSAGE_CHARACTERS)
         app.add_routes([web.get(protocol.PATH, self._accept), web.get("/", is_up)])
         app.on_shutdown.append(end_all)
@@ -253,7 +263,7 @@ class EntranceService:
                 streams = await asyncio.open_connection(*permit.address, limit=carry.FRAME_BYTES)
         except OSError as error:
             if kind != SERVER:  # clients try again and again while their server starts
-                logs.warning("a target is not reached", name=kind, error=str(error) or "no answer")
+                self._warn_of_target("a target is not reached", name=kind, error=str(error) or "no answer")
             what = {protocol.JOIN: "the join service", protocol.API: "the API server", SERVER: "the job's server"}[kind]
             raise TunnelRefused(
                 protocol.UNREACHABLE, f"the entrance does not reach {what}, which may be starting"

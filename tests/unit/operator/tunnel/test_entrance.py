@@ -119,6 +119,17 @@ async def test_the_log_names_a_few_refused_callers_in_a_minute(
     assert logged == [{"reason": protocol.NOT_JOINED, "address": caller} for caller in "aba"]
 
 
+@pytest.mark.parametrize("header", ["no colon", "Sec-WebSocket-Protocol: other"])
+async def test_the_http_server_does_not_log_a_callers_words(caplog: pytest.LogCaptureFixture, header: str) -> None:
+    upgrade = "Host: hub\r\nUpgrade: websocket\r\nConnection: upgrade"
+    async with serving() as hub:
+        reader, writer = await asyncio.open_connection(LOCAL, hub.port)
+        with contextlib.closing(writer):
+            writer.write(f"GET {protocol.PATH} HTTP/1.1\r\n{upgrade}\r\n{header}\r\n\r\n".encode())
+            assert (await reader.readline()).split()[1] in (b"400", b"426")
+    assert [record.name for record in caplog.records if record.name.startswith("aiohttp")] == []
+
+
 async def test_bytes_arrive_whole_also_after_one_side_has_ended() -> None:
     data = random.Random(1).randbytes(3_000_000)
     async with serving() as hub, connected(hub.admit("a"), "api") as (reader, writer):
