@@ -21,7 +21,10 @@ from umbel.errors import CliError
 from umbel_operator import access, kube, names
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
+from umbel_operator.agent.record import chain, entries
+from umbel_operator.agent.record.store import RecordSecrets, RecordStore
 from umbel_operator.agent.settings import site
+from umbel_operator.cli.at_silo.agent_audit import printable
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
@@ -133,11 +136,29 @@ class StoredClientState:
         own += f",{names.JOB_UID}={meta['labels'][names.JOB_UID]}"
         deployments = await api.list(kube.DEPLOYMENT, namespace, selector=own)
         images = (each["spec"]["template"]["spec"]["containers"][0]["image"] for each in deployments)
+        if not (image := self.image or next(images, "")):
+            raise await self._without_image(RecordSecrets(api, namespace, silo.silo), meta["labels"][names.JOB_UID])
         pod = silo.pods.model_dump(mode="json", by_alias=True, exclude_none=True)
         pod["imagePullSecrets"] = [{"name": name} for name in silo.pods.image_pull_secrets]
         user = next(iter(await api.list(kube.POD, namespace, selector=own)), None)
         labels = {CLIENT: meta["labels"][CLIENT]}  # the job's image must stay behind the client's NetworkPolicy
-        return volume_reader.VolumeClaim(meta["name"], namespace, self.image or next(images, ""), pod, user, labels)
+        return volume_reader.VolumeClaim(meta["name"], namespace, image, pod, user, labels)
+
+    async def _without_image(self, record: RecordStore, uid: str) -> CliError:
+        """A client's NetworkPolicy is removed with its Deployment. The job's image could then send the volume's content
+        anywhere, so only the administrator may choose to run it."""
+        try:
+            recorded = chain.read(await record.parts()).entries
+        except kube.ApiError as error:
+            if error.status != 403:
+                raise
+            recorded = []
+        allowed = [entry["image"] for entry in recorded if entry["audit"] == entries.ALLOWED and entry["uid"] == uid]
+        own = f"is {printable(allowed[-1])}" if allowed else f"is listed by `umbel agent audit --job {self.job}`"
+        return CliError(
+            f"{self.job}: its client was removed, so no NetworkPolicy confines the pod that reads its volume; "
+            f"give --image with an image that you trust and that has sh and python3. The job's own image {own}"
+        )
 
     def _one(self, by_uid: Mapping[str, T], where: str) -> T:
         found = sorted(uid for uid in by_uid if uid.startswith(self.uid))

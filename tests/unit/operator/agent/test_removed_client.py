@@ -1,0 +1,43 @@
+"""The volume of a client that the agent has removed is read only with an image that the administrator names."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from unit.operator.agent.silo import IMAGE, client, site_file
+
+from umbel.errors import CliError
+from umbel_operator import kube
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.record import chain, entries, store
+from umbel_operator.cli.at_silo.agent_results import StoredClientState
+
+
+@pytest.mark.parametrize(("may_read", "said"), [(True, IMAGE), (False, "`umbel agent audit --job digits`")])
+async def test_the_message_names_the_image_that_the_silo_allowed(may_read: bool, said: str) -> None:
+    request = request_of(client())
+    decisions = (
+        entries.decided(request, Decision("PolicyAllows"), None),
+        entries.decided(replace(request, image="refused"), Decision("ImageNotAllowed"), None),
+        entries.decided(replace(request, image="later", uid="other"), Decision("PolicyAllows"), None),
+    )
+    text = "".join(chain.line_of(chain.linked(entry, 1, "", "")) for entry in decisions)
+    part = {"metadata": {"name": "umbel-audit-hospital-a.1"}, "data": {store.ENTRIES: base64.b64encode(text.encode())}}
+
+    async def listed(kind: kube.Kind, namespace: str, selector: str) -> list[Any]:
+        if kind == kube.SECRET and not may_read:
+            raise kube.ApiError(403, "Forbidden", "")
+        volume = {"metadata": {"name": "state", "labels": client().labels}}
+        return [volume] if kind == kube.PVC else [part] if kind == kube.SECRET else []
+
+    api: Any = SimpleNamespace(list=listed)
+    agent: Any = SimpleNamespace(namespace="umbel")
+    with pytest.raises(CliError, match="give --image") as refusal:
+        await StoredClientState("digits", "", "", agent)._claim(api, site_file())
+    assert str(refusal.value).endswith(said)
+    assert (await StoredClientState("digits", "", "trusted", agent)._claim(api, site_file())).image == "trusted"
