@@ -20,7 +20,7 @@ from umbel_operator.agent.record.chain import Entry
 from umbel_operator.agent.settings.site import SiteFile
 
 ALLOWED, REFUSED, GONE, ENDED, OPENED, DEBITED = "allowed", "refused", "gone", "ended", "opened", "debited"
-STOPPED, COUNTED = "stopped", "counted"
+STOPPED, COUNTED, REVOKED = "stopped", "counted", "revoked"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -57,6 +57,10 @@ def counted(request: ApprovalRequest, series: JobSeries) -> Entry:
     """Gives a job one of the places in a series. It keeps that place also after the series' last day."""
     place = {"series": series.name, "key": job_key(request), "limits": series.limits}
     return {"audit": COUNTED, **_job(request.stored()), **place}
+
+
+def revoked(series: JobSeries, by: str) -> Entry:
+    return {"audit": REVOKED, "series": series.name, "by": by}
 
 
 def counted_jobs(entries: Iterable[Entry], series: JobSeries) -> set[str]:

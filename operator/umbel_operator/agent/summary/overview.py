@@ -38,7 +38,7 @@ WORDS = {
 }
 
 
-def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str) -> Iterator[Statement]:
+def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str, refusal: str) -> Iterator[Statement]:
     for label, text, annotation in (
         ("Purpose", request.purpose, names.PURPOSE),
         ("Contact", request.contact, names.CONTACT),
@@ -57,7 +57,7 @@ def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str) -> I
     if terms is not None and terms.by_silo:
         masks = " Masks do not hide them." * bool(terms.secure_aggregation)
         yield Statement("By name", f"This silo's own results are published under its name.{masks}")
-    yield Statement("Status", status)
+    yield Statement("Status", status, refusal)
 
 
 def _seen(terms: JobTerms | None) -> str:

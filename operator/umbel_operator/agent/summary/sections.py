@@ -24,7 +24,7 @@ from umbel_operator.agent.summary.parts import Section, Statement
 class JobAtSilo:
     """A request as one silo sees it. ``terms``: None for a job without any. ``status``: where the request stands.
     ``spending``: what it takes from the dataset's budget, if it has one. ``exists``: False if the request was made from
-    a manifest."""
+    a manifest. ``refusal``: the rule by which the silo refuses it."""
 
     request: ApprovalRequest
     terms: JobTerms | None
@@ -32,11 +32,12 @@ class JobAtSilo:
     status: str
     spending: str = ""
     exists: bool = True
+    refusal: str = ""
 
 
 def sections(job: JobAtSilo) -> list[Section]:
     described = [
-        Section("In short", [*overview.in_short(job.request, job.terms, job.status)]),
+        Section("In short", [*overview.in_short(job.request, job.terms, job.status, job.refusal)]),
         Section("The job", [*_job(job)]),
         Section("Which data is read", [*_data(job)]),
         Section("What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, job.request)]),

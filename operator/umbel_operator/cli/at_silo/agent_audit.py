@@ -118,6 +118,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return "; ".join(_decision(entry))
         case entries.COUNTED:
             return f"in {entry['series']}: {entry['limits']}"
+        case entries.REVOKED:
+            return f"{entry['series']} by {entry['by']}"
         case entries.GONE:
             return str(entry.get("detail", ""))
         case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:
@@ -135,7 +137,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
 
 
 def _decision(entry: Entry) -> list[str]:
-    words = [entry["reason"]]
+    why = entry.get("detail") if entry["audit"] == entries.REFUSED else ""
+    words = [f"{entry['reason']} ({why})" if why else entry["reason"]]
     if (answer := entry.get("answer")) and answer["fingerprint"] == entry["fingerprint"]:
         words.append(f"{answer['verdict'].lower()} by {answer['by']} at {answer['at']}")
         words += [f"in {answer.get('series')}"] * ("series" in answer)

@@ -18,7 +18,7 @@ from umbel_operator.agent.approvals.counting import today
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.approvals.series import JobSeries, check_present, obstacle, series_text, variable_name
 from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
-from umbel_operator.agent.record import chain, entries
+from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.at_silo.stored_approvals import BUSY, TRIES, StoredApprovals, chosen, now, with_stores
@@ -96,6 +96,15 @@ def series_command(revoke: str, **where: Any) -> None:
         raise CliError(f"--revoke {revoke}: no such series; `umbel agent series` lists them")
     else:
         click.echo(f"revoked {revoke}")
+        _record_revocation(next(series for series in known if series.name == revoke), state)
+
+
+def _record_revocation(series: JobSeries, state: AgentState) -> None:
+    """Comes after the revocation, because stopping clients never waits for the record."""
+    try:
+        state.run(lambda *place: writer.append(record_store(*place), [entries.revoked(series, user_name())]))
+    except CliError as error:
+        click.echo(f"umbel: the revocation holds, but is not in the audit record: {error}", err=True)
 
 
 def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: AgentState) -> Iterator[str]:

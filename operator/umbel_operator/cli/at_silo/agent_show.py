@@ -49,15 +49,15 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     state = AgentState.of(**where)
     if manifest is not None:
         request = _from_manifest(manifest, state.site)
-        status = _status(request, state.site, None) if request.image else "This job does not exist yet."
+        status, refusal = _status(request, state.site, None)
     else:
-        request, status = _existing(str(job), state)
+        request, status, refusal = _existing(str(job), state)
     try:
         terms = job_terms.read(request.terms) if request.terms else None
     except ValueError as error:
         raise CliError(f"{job}: its terms are not understood, so the agent refuses it: {error!r}") from None
     described = JobAtSilo(
-        request, terms, state.site, status, " ".join(spending_lines(request, state)), manifest is None
+        request, terms, state.site, status, " ".join(spending_lines(request, state)), manifest is None, refusal
     )
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
@@ -65,15 +65,15 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     click.echo(summary.html() if html else summary.text(), nl=False)
 
 
-def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
-    """Returns the request and its status. A job that needed no approval, or that is gone, is looked up in the audit
-    record."""
+def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str, str]:
+    """Returns the request and what `_status` does. A job that needed no approval, that the policy refuses, or that is
+    gone, is looked up in the audit record."""
     stored = stored_requests(state) if state.site.policy.approval == "Manual" else []
     if (request := named(name, [request for request, _ in stored])) is not None:
         with contextlib.suppress(OSError):  # the page has the digest, which `approve --digest` checks as well
             ShownRequests(state.folder).show([request])
         own = next(approvals for candidate, approvals in stored if candidate is request)
-        return request, _status(request, state.site, own.answers_for(request, state.site))
+        return request, *_status(request, state.site, own.answers_for(request, state.site))
     recorded = chain.read(state.run(lambda *place: record_store(*place).parts())).entries
     last = {entry["name"]: entry for entry in recorded if "fingerprint" in entry}
     if (request := named(name, [_recorded_request(entry) for entry in last.values()])) is None:
@@ -83,7 +83,8 @@ def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
         raise CliError(f"{name}: its terms were too long for the audit record; use --manifest")
     status = f"The audit record last has it as {entry['audit']} ({entry['reason']}), at {entry['time']}."
     ends = (one for one in recorded if one["audit"] == entries.ENDED and one["uid"] == request.uid)
-    return request, status + next((f" It has ended, as recorded at {end['time']}." for end in ends), "")
+    status += next((f" It has ended, as recorded at {end['time']}." for end in ends), "")
+    return request, status, entry["detail"] if entry["audit"] == entries.REFUSED else ""
 
 
 def _recorded_request(entry: chain.Entry) -> ApprovalRequest:
@@ -92,18 +93,22 @@ def _recorded_request(entry: chain.Entry) -> ApprovalRequest:
     return ApprovalRequest(**given, submitter="" if submitter == entries.UNKNOWN else submitter)
 
 
-def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> str:
-    """``answers``: None for a job that does not exist."""
+def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> tuple[str, str]:
+    """Returns the status, and the rule that refuses the job, if any. ``answers``: None if the job does not exist."""
+    if not request.image:  # the hub will choose one, so all other rules are checked
+        policy = site.policy.model_copy(update={"images": ("*",), "require_digest": False})
+        site = site.model_copy(update={"policy": policy})
     decision = decide(client_of(request, site.silo), site, answers or {})
     if decision.reason not in (ALLOWED, APPROVAL_PENDING, APPROVAL_OUTDATED, DENIED):
-        return f"The site file refuses this job: {decision.message}."
+        return f"The site file refuses this job: {decision.message}.", decision.detail
     if answers is None:
-        return "This job does not exist yet. The site file would allow it."
+        unless = "" if request.image else ", if it allows the image that the hub chooses"
+        return f"This job does not exist yet. The site file would allow it{unless}.", ""
     if decision.reason in (ALLOWED, DENIED):
         answer = answers[request.name]
         series = f", as a job of {answer.series}" if isinstance(answer, SeriesAnswer) else ""
-        return f"{answer.verdict} by {answer.by} at {answer.at}{series}."
-    return f"It waits: {decision.message}."
+        return f"{answer.verdict} by {answer.by} at {answer.at}{series}.", ""
+    return f"It waits: {decision.message}.", ""
 
 
 def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:

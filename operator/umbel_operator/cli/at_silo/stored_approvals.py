@@ -84,7 +84,8 @@ def found_in(name: str, known: Sequence[StoredApprovals]) -> tuple[StoredApprova
     """Raises CliError."""
     pairs = [(stored, request) for stored in known for request in stored.requests.values()]
     if (meant := named(name, (request for _, request in pairs))) is None:
-        raise CliError(f"{name}: no such request; `umbel agent pending --all` lists them")
+        remedy = "`umbel agent pending --all` lists them, and `umbel agent audit` the jobs that the policy refuses"
+        raise CliError(f"{name}: no such request; {remedy}")
     return next(pair for pair in pairs if pair[1] is meant)
 
 

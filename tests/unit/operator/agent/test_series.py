@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from umbel_operator.agent.approvals import counting, store
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
 from umbel_operator.agent.approvals.series import JobSeries, read_series, series_text
 from umbel_operator.agent.record import writer
+from umbel_operator.cli.at_silo.agent_audit import user_name
 
 ALLOWED, PENDING = "PolicyAllows", "ApprovalPending"
 TERMS = replace(MASKED, config={"lr": 0.1, "epochs": 1, "optimizer": {"beta": 0.9, "name": "adam"}})
@@ -179,6 +181,19 @@ async def test_a_denial_stops_one_job_and_a_revocation_all(tmp_path: Path) -> No
         await silo.reaches("a", PENDING)
         assert await silo.decided("c") == [ALLOWED], "it has an approval of its own"
     assert "counted" not in silo.events("c")
+    assert name not in await silo.command("series")
+    assert re.search(rf"Z +revoked +- +{name} by {re.escape(user_name())}\n", await silo.command("audit"))
+
+
+async def test_a_series_is_revoked_although_the_record_is_damaged(tmp_path: Path) -> None:
+    silo = AskingSilo(tmp_path)
+    async with silo.running():
+        silo.submit("a")
+        await silo.asks_about("a")
+    name = (await silo.command("approve", "a", "--jobs=9")).split()[1].rstrip(":")
+    (silo.state / "audit").mkdir(exist_ok=True)
+    (silo.state / "audit/000001.jsonl").write_text("damaged\n")
+    assert "holds, but is not in the audit record" in await silo.command("series", f"--revoke={name}")
     assert name not in await silo.command("series")
 
 

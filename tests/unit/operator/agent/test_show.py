@@ -220,11 +220,37 @@ def test_a_job_that_nobody_was_asked_about_comes_from_the_audit_record(tmp_path:
 )
 def test_the_page_names_the_code_that_runs(tmp_path: Path, backend: str, section: Any, runs: list[str]) -> None:
     site = {"silo": "hospital-a", "datasets": {"named": {}}, **({backend: section} if section else {})}
-    (tmp_path / "site.yaml").write_text(json.dumps(site))
+    (tmp_path / "site.yaml").write_text(json.dumps({**site, "policy": {"images": ["*"]}}))
     where = [f"--site={tmp_path / 'site.yaml'}", f"--backend={backend}", f"--manifest={manifest(tmp_path)}"]
     text = CliRunner().invoke(agent, ["show", *where], catch_exceptions=False).output
     assert [it for it in ("/srv/python", "/srv/study", IMAGE) if it in text] == runs
     assert ("No digest covers them" in " ".join(text.split())) == (IMAGE not in runs)
+
+
+@pytest.mark.parametrize("app", [{}, {"image": IMAGE}])
+@pytest.mark.parametrize("allowed", [False, True])
+def test_a_manifest_is_shown_with_the_rule_that_refuses_it(tmp_path: Path, app: dict[str, str], allowed: bool) -> None:
+    silo = Silo(tmp_path)
+    site = json.loads(silo.file.read_text())
+    site["policy"] |= {"images": [IMAGE], "requireDigest": True}
+    site["datasets"]["named"] = {"table": {"columns": ["Alter"], "allowRoundedResults": allowed}}
+    silo.file.write_text(json.dumps(site))
+    path = manifest(tmp_path, analysis={**ANALYSIS, "results": "Rounded"}, app=app)
+    shown = " ".join(silo.command("show", f"--manifest={path}").split())
+    assert ("would allow it" in shown, "can set `allowRoundedResults: true`" in shown) == (allowed, not allowed)
+    assert ("the image that the hub chooses" in shown) == (allowed and not app)
+
+
+def test_the_administrator_finds_a_refused_job_and_its_rule(tmp_path: Path) -> None:
+    silo, request = Silo(tmp_path), request_of(client())
+    silo.file.write_text(silo.file.read_text().replace('"Auto"', '"Manual"'))
+    (silo.state / "approvals").mkdir()
+    refused = entries.decided(request, Decision("AnalysisNotAllowed", "set allowRoundedResults"), None)
+    asyncio.run(writer.append(RecordFolder(silo.state), [refused]))
+    with pytest.raises(CliError, match="`umbel agent audit` the jobs that the policy refuses"):
+        silo.command("approve", "digits")
+    assert "AnalysisNotAllowed (set allowRoundedResults)" in silo.command("audit")
+    assert "| set allowRoundedResults" in silo.command("show", "digits")
 
 
 def test_the_page_of_an_analysis_has_one_digest(tmp_path: Path) -> None:
