@@ -97,6 +97,7 @@ def test_the_tutorial_shows_the_demos_site_file() -> None:
     registry = Registry("localhost")
     site = federation.site_file(registry, "silo-1", load_penguins().to_csv(index=False))
     assert yaml.safe_load(shown.replace("REGISTRY", registry.prefix)) == {"site": site}
+    assert site["policy"]["scripts"] == ["*"]
 
 
 def test_the_tutorial_needs_at_most_twelve_commands_on_a_cluster() -> None:

@@ -41,11 +41,12 @@ def install_silos(kube: Kubernetes, registry: Registry, images: Images) -> None:
 def site_file(registry: Registry, silo: str, table: str) -> Object:
     """Returns the site file of a silo that offers all columns of this CSV text, and approves the demo's images."""
     policy = {"approval": "Auto", "images": [f"{registry.prefix}/*"], "namespaces": [JOBS]}
+    anything = {"clients": ["*"], "scripts": ["*"], "jobs": ["*"]}
     offer = {"columns": table.partition("\n")[0].split(","), "allowRoundedResults": True}
     dataset = {"volumeClaim": "tables", "subPath": TABLE, "table": offer}
     return {
         "silo": silo,
-        "policy": policy | {"clients": ["*"], "jobs": ["*"], "shareExceptions": True, "privacy": {"minExamples": 11}},
+        "policy": policy | anything | {"shareExceptions": True, "privacy": {"minExamples": 11}},
         "datasets": {silo.replace("silo", "season"): dataset},
         **({"pods": {"imagePullSecrets": [PULL_SECRET]}} if registry.login else {}),
     }
