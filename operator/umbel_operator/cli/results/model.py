@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
@@ -18,6 +19,7 @@ from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
 from umbel.errors import CliError
+from umbel.manifest.fields.scalars import LABEL
 from umbel.manifest.programs import runs_program
 from umbel.report.page import render
 from umbel_operator import names
@@ -36,6 +38,18 @@ RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and th
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
 UID = click.option("--uid", help="Prefix of the job's uid, if several jobs had that name.")
+
+
+def _job_name(_: click.Context, __: click.Parameter, given: str) -> str:
+    """Also accepts the kind before the name, as `kubectl create -o name` prints it."""
+    name = re.sub(r"(?i)^(fj|federatedjobs?)(\.[a-z0-9.]+)?/", "", given)
+    if not re.fullmatch(LABEL, name):
+        local = "a local run has its log and its report in its folder"
+        raise CliError(f"{given}: is not a job's name; this command is for jobs on a hub, and {local}")
+    return name
+
+
+JOB = click.argument("job", callback=_job_name)
 
 
 def _labels(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
@@ -77,7 +91,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
 
 
 @model.command("report")
-@click.argument("job")
+@JOB
 @click.option(*OUT, type=click.Path(path_type=Path), help="File to write; <job>.html by default.")
 @click.option(
     "--export",
@@ -150,7 +164,7 @@ def _or_dash(value: object) -> object:
 
 
 @model.command("get")
-@click.argument("job")
+@JOB
 @click.option(
     *OUT,
     "output",
@@ -197,7 +211,7 @@ def get(
 
 
 @click.command("logs")
-@click.argument("job")
+@JOB
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
 @POD_LABELS
 @UID
@@ -263,7 +277,7 @@ def _conditions(job: Object | None) -> list[Object]:
 
 
 @model.command("remove")
-@click.argument("job")
+@JOB
 @UID
 @NAMESPACE
 @KUBECONFIG

@@ -12,7 +12,7 @@ from umbel.errors import CliError
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
-from umbel_operator.cli.results.model import NAMESPACE
+from umbel_operator.cli.results.model import JOB, NAMESPACE
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
 
@@ -20,7 +20,7 @@ LOOK_SECONDS = 1.0
 
 
 @click.command("status")
-@click.argument("job")
+@JOB
 @click.option("--wait", is_flag=True, help="Follow the job to its end. Exit with 0 if it is Complete, and 1 if Failed.")
 @click.option("--all", "all_silos", is_flag=True, help=f"List all silos, not only {job_screen.SILOS_SHOWN}.")
 @NAMESPACE
@@ -32,10 +32,9 @@ def status(
     """Show how far JOB is on a cluster, whether it learns, what it waits for, and what to do."""
 
     async def work(kube: Kube) -> Object:
-        name = job.rpartition("/")[2]  # `kubectl create -o name` prints the kind before it
-        found = await kube.get(FEDERATED_JOB, name, place := namespace or kube.access.namespace)
+        found = await kube.get(FEDERATED_JOB, job, place := namespace or kube.access.namespace)
         if found is None:
-            raise CliError(f"{name}: namespace {place} has no such job; `kubectl get fj` lists the jobs")
+            raise CliError(f"{job}: namespace {place} has no such job; `kubectl get fj` lists the jobs")
         return await _follow(kube, found) if wait else found
 
     found = with_hub(kubeconfig, context, work)
