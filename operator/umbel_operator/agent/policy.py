@@ -57,7 +57,8 @@ WORDS = {
     ALLOWED: "the silo's policy allows it",
     IMAGE_NOT_ALLOWED: "the silo's policy does not allow this image",
     IMAGE_NOT_PINNED: "the silo runs only images that are named by digest",
-    CLIENT_NOT_ALLOWED: "the silo's policy does not allow this client module, or this script with these arguments",
+    CLIENT_NOT_ALLOWED: "the silo's policy.clients does not allow this client module, or its policy.scripts does not "
+    "allow this script with these arguments",
     NAMESPACE_NOT_ALLOWED: "the silo's policy does not allow jobs of this namespace",
     JOB_NOT_ALLOWED: "the silo's policy does not allow a job of this name",
     SERVER_NOT_ALLOWED: "the silo's policy does not allow the server's address or port (spec.server.expose)",

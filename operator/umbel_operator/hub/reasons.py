@@ -22,6 +22,7 @@ RECONCILED: Final = "Reconciled"
 STARTING: Final = "Starting"
 TRAINING: Final = "Training"
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
+TOO_MANY_DENIALS: Final = "too many silos have denied the job"  # begins a message of that reason, for `umbel status`
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
 WAITING_FOR_EARLIER_JOB: Final = "WaitingForEarlierJob"
 WAITING_FOR_APPROVAL: Final = "WaitingForApproval"

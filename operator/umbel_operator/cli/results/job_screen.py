@@ -32,6 +32,8 @@ NEXT = {
     "Pending": "if this lasts, ask the hub's administrator whether the operator runs",
 }
 FOLLOW = "umbel status {job} --wait follows the job to its end"
+AFTER_DENIALS = "the job has no quorum without the silos that denied it; ask their administrators, or delete the job"
+SCRIPT_RULE = "a silo runs a script only if policy.scripts in its site file allows it with its arguments"
 
 
 def headline(job: Object) -> str:
@@ -56,7 +58,8 @@ def lines(job: Object, *, all_silos: bool = False) -> Iterator[str]:
     if rows:
         yield from ("", *_table(rows, len(rows) if all_silos else SILOS_SHOWN), "")
     yield from (_labeled("warning", line) for line in warnings(job))
-    advice = NEXT.get(job_state(job), FOLLOW)
+    denied = find(status.get("conditions"), reasons.PROGRESSING).get("message", "").startswith(reasons.TOO_MANY_DENIALS)
+    advice = AFTER_DENIALS if denied else NEXT.get(job_state(job), FOLLOW)
     yield _labeled("next", advice.format(job=meta["name"]))
 
 
@@ -64,6 +67,9 @@ def warnings(job: Object) -> Iterator[str]:
     status = job.get("status") or {}
     conditions = status.get("conditions")
     yield from silo_rows.warnings(silo_rows.read_all(status))
+    refused = any(row.get("reason") == "ClientNotAllowed" for row in (status.get("silos") or {}).get("rows") or ())
+    if refused and job["spec"].get("app", {}).get("script"):
+        yield SCRIPT_RULE
     for type_, bad in TROUBLES:
         if (found := find(conditions, type_)).get("status") == bad:
             yield from map(_printable, found["message"].splitlines())

@@ -74,12 +74,16 @@ def _final(silo: SiloStatus, said: SiloRow, row: Object) -> dict[str, str]:
     return {**late, **row}
 
 
+def has_denied(silo: SiloStatus) -> bool:
+    return not silo.member and silo.reason not in (*reasons.UNAPPROVED, *UNREPORTED)
+
+
 def _state(view: JobView, silo: SiloStatus, said: SiloRow) -> str:
     name, turn = silo.participant.name, view.admission.turn if view.admission else None
     if silo.reason in reasons.UNAPPROVED:
         return silo_rows.APPROVAL_PENDING
     if not silo.member:
-        return silo_rows.UNKNOWN if silo.reason in UNREPORTED else silo_rows.DENIED
+        return silo_rows.DENIED if has_denied(silo) else silo_rows.UNKNOWN
     if said.state not in (silo_rows.CONNECTED, silo_rows.ENDED) or said.rounds == silo_rows.NONE:
         if silo.reason == reasons.WAITING_FOR_TURN or silo.reason in reasons.QUEUED or (turn and name in turn.busy):
             return silo_rows.WAITING_FOR_TURN

@@ -132,7 +132,7 @@ def _worth_telling(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool
 def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> Iterable[Condition]:
     job, stage, server, silos = view.job, view.stage, view.observed.server, view.silos
     outcome = stage.outcome
-    yield _progressing(stage, server, pod, waiting, _reachability(view))
+    yield _progressing(view, pod, waiting)
     if outcome is not None:
         yield Condition(outcome.type, "True", outcome.reason, outcome.message)
     if job.spec.suspend and outcome is None:
@@ -158,16 +158,26 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
 def _reachability(view: JobView) -> str:
     """Returns a hint for a job that waits although enough clients run. A client is Ready before it has connected."""
     job = view.job
-    if sum(silo.ready for silo in counting(job, view.silos)) < needed(view.obj, job, view.observed):
+    ready = sum(silo.ready for silo in counting(job, view.silos))
+    if view.settings.entrance or ready < needed(view.obj, job, view.observed):
         return ""
     hint = "; enough clients run, so if they stay unconnected, check that they can reach status.endpoint"
     inside = ": with spec.server.expose.type ClusterIP only silos in the hub's cluster can"
     return hint + (inside if job.spec.server.expose.type == "ClusterIP" else "")
 
 
-def _progressing(stage: JobStage, server: ServerAnswer, pod: PodState, waiting: str, hint: str) -> Condition:
+def _too_many_denials(view: JobView) -> str:
+    """Returns the message for a job that has no quorum without the silos that have denied it, and "" for any other."""
+    counted, quorum = counting(view.job, view.silos), needed(view.obj, view.job, view.observed)
+    left = sum(not silo_table.has_denied(silo) for silo in counted)
+    if left >= min(quorum, len(counted)):
+        return ""
+    return f"{reasons.TOO_MANY_DENIALS}: it needs {quorum}, and has {left} left"
+
+
+def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
     """Its reason is the job's stage. It does not change within a round, so that rounds cause no writes."""
-    type_ = reasons.PROGRESSING
+    type_, stage, server = reasons.PROGRESSING, view.stage, view.observed.server
     if stage.outcome is not None:
         return Condition(type_, "False", stage.outcome.type, stage.outcome.reason)
     if stage.waits is not None:
@@ -186,8 +196,8 @@ def _progressing(stage: JobStage, server: ServerAnswer, pod: PodState, waiting: 
     if answer["reason"] == WAITING_FOR_MEMBER_LIST:
         return Condition(type_, "True", reasons.STARTING, "the silos are starting their clients")
     if not is_training(server):
-        unconnected = answer["reason"] not in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS)
-        return Condition(type_, "True", reasons.WAITING_FOR_SILOS, answer["message"] + (hint if unconnected else ""))
+        hint = "" if answer["reason"] in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS) else _reachability(view)
+        return Condition(type_, "True", reasons.WAITING_FOR_SILOS, _too_many_denials(view) or answer["message"] + hint)
     return Condition(type_, "True", reasons.TRAINING, "")
 
 

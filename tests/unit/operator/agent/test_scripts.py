@@ -22,6 +22,7 @@ def with_script(script: str) -> Any:
     ("patterns", "script", "reason"),
     [
         ([], LINE, "ClientNotAllowed"),  # although any client is allowed
+        (["*"], LINE, "PolicyAllows"),
         ([LINE], f"sample=rows.csv {LINE}", "PolicyAllows"),
         ([LINE], f"{LINE} --upload", "ClientNotAllowed"),
         ([f"{LINE} --epochs ??"], f"{LINE} --epochs 30", "PolicyAllows"),
@@ -31,6 +32,11 @@ def with_script(script: str) -> Any:
 def test_the_policy_names_scripts_with_their_arguments(patterns: list[str], script: str, reason: str) -> None:
     site = site_file(policy={"images": ["*"], **UNASKED, "clients": ["*"], "scripts": patterns})
     assert decide(with_script(script), site, {}).reason == reason
+
+
+def test_a_refusal_names_the_field() -> None:
+    site = site_file(policy={"images": ["*"], **UNASKED})
+    assert "policy.scripts" in decide(with_script(LINE), site, {}).message
 
 
 def test_an_approval_shows_the_arguments_and_counts_for_no_others() -> None:

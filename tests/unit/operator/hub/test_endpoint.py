@@ -195,6 +195,14 @@ def test_clients_that_run_and_do_not_connect_point_to_the_address() -> None:
     assert "ClusterIP only silos in the hub's cluster can" in world.condition("Progressing")["message"]
     world.refusing = {"hospital-a", "hospital-b"}
     world.settle()
+    assert "status.endpoint" not in world.condition("Progressing")["message"]
+
+
+def test_a_hub_with_an_entrance_does_not_point_to_the_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unit.operator.hub.world.SETTINGS", HubSettings(entrance="wss://hub.example.org"))
+    world = started()
+    world.serve("Gathering", message="0 members are connected")
+    world.settle()
     assert world.condition("Progressing")["message"] == "0 members are connected"
 
 

@@ -168,6 +168,26 @@ def test_a_refusal_by_policy_is_a_failure_and_a_denial_is_a_decision(answer: str
     assert (row["state"], row.get("failure")) == ("Denied", failure)
 
 
+@pytest.mark.parametrize("answer", ["Denied", "ClientNotAllowed"])
+@pytest.mark.parametrize(("denials", "stuck"), [(1, False), (2, True), (4, True)])
+def test_a_job_that_denials_leave_without_a_quorum_says_so(answer: str, denials: int, stuck: bool) -> None:
+    world = started()
+    world.answers = dict.fromkeys(SILOS[:denials], answer)
+    world.serve("Gathering", message="0 members are connected")
+    world.settle()
+    assert world.said("Progressing") == ("True", "WaitingForSilos")
+    shown = screen(world)
+    assert (f"denied the job: it needs 3, and has {4 - denials} left" in shown) == stuck
+    assert shown.endswith(job_screen.AFTER_DENIALS) == stuck
+    assert ("connected" in shown) != stuck
+
+
+def test_the_author_of_a_refused_script_learns_the_rule() -> None:
+    world = undecided("ClientNotAllowed", app={"image": "a/b", "script": "train.py"}, rounds=None)
+    assert "policy.scripts" in screen(world)
+    assert "policy.scripts" not in screen(undecided("ClientNotAllowed"))
+
+
 def test_what_an_agent_reports_is_bounded_and_stays_text() -> None:
     world = started()
     client = next(client for client in world.clients.values() if client["spec"]["silo"] == LAST)
