@@ -24,7 +24,8 @@ from umbel_operator.agent.summary.parts import Section, Statement
 class JobAtSilo:
     """A request as one silo sees it. ``terms``: None for a job without any. ``status``: where the request stands.
     ``spending``: what it takes from the dataset's budget, if it has one. ``exists``: False if the request was made from
-    a manifest. ``refusal``: the rule by which the silo refuses it."""
+    a manifest. ``refusal``: the rule by which the silo refuses it. ``installed``: the site file is the agent's own,
+    with what its chart has added."""
 
     request: ApprovalRequest
     terms: JobTerms | None
@@ -33,6 +34,7 @@ class JobAtSilo:
     spending: str = ""
     exists: bool = True
     refusal: str = ""
+    installed: bool = False
 
 
 def sections(job: JobAtSilo) -> list[Section]:
@@ -133,11 +135,11 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     if request.continues:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
-    yield _network(job.site, dataset)
+    yield _network(job.site, dataset, installed=job.installed)
 
 
-def _network(site: SiteFile, dataset: SiteDataset) -> Statement:
-    """Says what `manifests.network_policy` allows."""
+def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statement:
+    """Says what `manifests.network_policy` allows. The chart adds `network.outlet`, so a given file may lack it."""
     if site.process is not None or site.slurm is not None:
         words = "The code can connect anywhere that its machine can: Umbel does not limit that."
         return Statement("Isolation", f"{words} Outside a container, it can read what its account can.")
@@ -145,9 +147,13 @@ def _network(site: SiteFile, dataset: SiteDataset) -> Statement:
     opened = ", ".join(map(_addresses, added))
     unenforced = "If the cluster does not enforce NetworkPolicies, nothing limits its connections."
     if site.network.outlet is None and not site.policy.servers:
+        unknown = (
+            "Not known: this page was made from a file that does not say how the silo is connected. Once the agent is "
+            "installed, ask for a page that is made without --site. At worst, the code"
+        )
         words = (
-            "The code can connect anywhere on these ports: those of DNS, 8443, the one that the hub chooses for the "
-            "job's server, and that of the site file's proxy, if it has one."
+            f"{'The code' if installed else unknown} can connect anywhere on these ports: those of DNS, 8443, the one "
+            "that the hub chooses for the job's server, and that of the site file's proxy, if it has one."
         )
         return Statement("Network", f"{words} {unenforced}" + " The site file also opens:" * bool(added), opened)
     only = "this silo's outlet, which leads to the job's server and nowhere else"

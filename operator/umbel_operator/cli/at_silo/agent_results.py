@@ -58,7 +58,8 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     state, content = StoredClientState(job, uid, image, AgentState.of(**where)), io.BytesIO()
     state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
     if not (found := own_metrics.parse(content.getvalue())):
-        raise CliError(f"{state.job}: has no metrics here; its client has not evaluated yet, or has Umbel 0.3 or older")
+        why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
+        raise CliError(f"{state.job}: has no metrics here; {why}")
     titles = list(dict.fromkeys(name for each in found for name in each.metrics))
     columns = [(name, False) for name in titles]
     for name in (name for name in titles if any(name in each.pooled for each in found)):

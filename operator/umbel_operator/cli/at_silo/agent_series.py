@@ -16,7 +16,14 @@ from umbel_operator import kube
 from umbel_operator.agent.approvals.answers import approval_state
 from umbel_operator.agent.approvals.counting import today
 from umbel_operator.agent.approvals.request import ApprovalRequest
-from umbel_operator.agent.approvals.series import JobSeries, check_present, obstacle, series_text, variable_name
+from umbel_operator.agent.approvals.series import (
+    JobSeries,
+    check_present,
+    job_key,
+    obstacle,
+    series_text,
+    variable_name,
+)
 from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
 from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
@@ -118,8 +125,12 @@ def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: Agent
                 yield f"{series.name} does not cover it: {fault}."
             elif names := series.differences(request):
                 yield printable(f"{series.name} does not cover it, because it differs in: {', '.join(names)}.")
+            elif closed := series.closed((), today(), job_key(request)):
+                yield f"{series.name} would cover it, but is {closed}."
+            elif job_key(request) == job_key(series.first):  # whose place is kept
+                yield f"Approved as the first job of {series.name}; the agent has not read that yet."
             else:
-                yield f"{series.name} would cover it, but has expired, is used up, or the agent has not read it."
+                yield f"{series.name} covers it, unless the series is used up; `umbel agent series` shows that."
 
 
 def _added(known: list[JobSeries], series: JobSeries) -> list[JobSeries]:

@@ -56,9 +56,8 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
         terms = job_terms.read(request.terms) if request.terms else None
     except ValueError as error:
         raise CliError(f"{job}: its terms are not understood, so the agent refuses it: {error!r}") from None
-    described = JobAtSilo(
-        request, terms, state.site, status, " ".join(spending_lines(request, state)), manifest is None, refusal
-    )
+    spending = " ".join(spending_lines(request, state))
+    described = JobAtSilo(request, terms, state.site, status, spending, manifest is None, refusal, state.found)
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
     summary = JobSummary(title, today, warnings(request), sections(described))

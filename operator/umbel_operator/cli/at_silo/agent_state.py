@@ -80,7 +80,8 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @dataclass(frozen=True, slots=True)
 class AgentState:
-    """The place that `silo_options` name, and the site file that was read for it."""
+    """The place that `silo_options` name, and the site file that was read for it. ``found``: the site file is
+    that of an agent that was found, and was not given with --site."""
 
     site: SiteFile
     backend: BackendName
@@ -88,6 +89,7 @@ class AgentState:
     kubeconfig: Path | None
     namespace: str
     context: str | None = None
+    found: bool = False
 
     @classmethod
     def of(
@@ -111,7 +113,7 @@ class AgentState:
         if backend == "kubernetes" and state_dir is not None:
             remedy = "leave it out, and unset UMBEL_STATE_DIR"
             raise CliError(f"--state-dir: is not where an agent in a cluster keeps its state; {remedy}")
-        state = cls(site, backend, state_dir, kubeconfig, namespace, context)
+        state = cls(site, backend, state_dir, kubeconfig, namespace, context, found=site_file is None)
         if backend != "kubernetes":
             _check_silo(state.folder, site.silo)
         return state

@@ -14,7 +14,7 @@ import click
 from umbel.errors import CliError
 from umbel.manifest.stored import warn_of_changes
 from umbel_operator import joining, kube
-from umbel_operator.access import AccessError, default_kubeconfig
+from umbel_operator.access import AccessError, default_kubeconfig, in_pod
 from umbel_operator.agent import credentials
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.selection import default_directory, way_fault
@@ -31,7 +31,8 @@ BACKENDS = get_args(BackendName)
 KUBECONFIG = click.option(
     "--kubeconfig",
     type=click.Path(path_type=Path),
-    help="Kubeconfig for the silo's own cluster. Default: the pod's service account; without a site file, kubectl's.",
+    help="Kubeconfig for the silo's own cluster. Default: the pod's service account; without a site file, kubectl's. "
+    "Outside a pod, `check` always defaults to kubectl's.",
 )
 NAMESPACE = click.option(
     "-n", "--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's."
@@ -88,7 +89,7 @@ def check_command(
         if not code:
             click.echo("the invitation itself was not checked: it may be used, expired or revoked")
         return code
-    as_kubectl = site_file is None
+    as_kubectl = site_file is None or not in_pod()
     if site_file is not None:
         site = load(site_file, backend)
     else:
@@ -232,7 +233,7 @@ def _with_cluster(
     context: str | None = None,
 ) -> None:
     """Runs ``work`` with a connection to the silo's own cluster if one is ``needed``. Raises CliError for its
-    errors. ``as_kubectl``: the agent was found with kubectl's kubeconfig, so that is the default here too."""
+    errors. ``as_kubectl``: the default is kubectl's kubeconfig, and not the pod's service account."""
 
     async def run() -> None:
         if not needed:

@@ -1,7 +1,8 @@
 """Finds the silo's agent, so that its administrator's commands need no options.
 
 An agent outside a cluster notes the path of its site file in its state directory. In a cluster, the chart keeps the
-site file in a ConfigMap. If there are several agents, the commands ask which one is meant, and never pick one.
+site file in a ConfigMap. Of several agents, kubectl's current namespace chooses one. Otherwise the commands ask which
+one is meant.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ def on_this_machine(state_dir: Path | None) -> FoundAgent | None:
 
 
 async def in_cluster(api: kube.Kube, namespace: str) -> FoundAgent:
-    """Returns the agent that a chart has installed in ``namespace``, or in any. Raises CliError or ApiError."""
+    """Returns the agent that a chart has installed in ``namespace``. Without one, it is the agent in the kubeconfig's
+    namespace, or else the cluster's only one. Raises CliError or ApiError."""
     try:
         listed = await api.list(kube.CONFIG_MAP, namespace or None, selector=OF_CHARTS)
     except kube.ApiError as error:
@@ -60,6 +62,7 @@ async def in_cluster(api: kube.Kube, namespace: str) -> FoundAgent:
         return await in_cluster(api, api.access.namespace)
     # The two agents of a silo that has joined two hubs count as one, if they have the same site file.
     found = {(one["metadata"]["namespace"], one["data"][KEY]) for one in listed if KEY in (one.get("data") or {})}
+    found = {(place, text) for place, text in found if place == api.access.namespace} or found
     places = sorted({place for place, _ in found})
     if not found:
         where = f"the namespace {namespace}" if namespace else "the cluster"

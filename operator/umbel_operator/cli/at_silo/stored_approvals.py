@@ -94,6 +94,8 @@ def chosen(
 ) -> tuple[StoredApprovals, ApprovalRequest]:
     """Like `found_in`, for an approval: the request has to be the one that the administrator has seen."""
     stored, request = found_in(name, known)
+    if digest is not None and len(digest) != len(request.fingerprint):
+        raise CliError(f"--digest: give all {len(request.fingerprint)} characters, as `umbel agent show` prints them")
     if digest is not None and request.fingerprint != digest:
         raise CliError(f"{name}: has another digest; `umbel agent show` says what it asks for now")
     if digest is None and ShownRequests(state.folder).changed(request, name):
@@ -110,7 +112,7 @@ def with_stores(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], st
         if isinstance(place, Path):
             return await work([FolderStore(_agents_folder(place))])
         stores = await stores_of(*place, silo)
-        if not (await stores[0].read()).requests:
+        if not state.found and not (await stores[0].read()).requests:
             remedy = "if its agent runs elsewhere, give --namespace or --backend"
             click.echo(f"umbel: silo {silo} has stored no requests in namespace {place.name}; {remedy}", err=True)
         return await work(stores)

@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 import yaml
+from click.testing import CliRunner
 from commands import umbel
+from unit.operator.agent.test_show import manifest
 from unit.operator.api_fake import Api
 
 from umbel_operator import kube
@@ -18,6 +20,7 @@ from umbel_operator.agent.backends.selection import open_backend
 from umbel_operator.agent.join.decisions import HubMembership
 from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.settings.site import load
+from umbel_operator.cli.at_silo.agent import agent
 from umbel_operator.cli.at_silo.agent_state import AgentState
 
 CHART = {"app.kubernetes.io/part-of": "umbel", "helm.sh/chart": "umbel-silo-0.3.0"}
@@ -110,10 +113,12 @@ def test_an_agent_in_a_cluster(cluster: Cluster, tmp_path: Path, capsys: pytest.
     assert cluster.context == "ward", "an option of clusters rules out the agent on this machine"
 
 
-def test_of_several_agents_none_is_picked(cluster: Cluster) -> None:
-    cluster.install("a", "own", "north")
+def test_of_several_agents_only_the_current_namespace_picks_one(cluster: Cluster) -> None:
     cluster.install("b", "other", "south")
-    assert "other, own; choose one with --namespace" in umbel("agent", "pending", fails=True)
+    cluster.install("d", "third", "east")
+    assert "other, third; choose one with --namespace" in umbel("agent", "pending", fails=True)
+    cluster.install("a", "own", "north")
+    assert AgentState.of().site.silo == "north"
     assert AgentState.of(namespace="other").site.silo == "south"
     cluster.only_own = True
     assert AgentState.of().site.silo == "north"
@@ -127,6 +132,30 @@ def test_check_finds_the_agent(cluster: Cluster, tmp_path: Path) -> None:
     site = ran(tmp_path, "north")
     assert umbel("agent", "check").startswith(f"{site}: silo north")
     assert umbel("agent", "check", "--namespace", "umbel").startswith("its site file: silo west")
+
+
+def test_check_of_a_file_uses_kubectls_cluster_outside_a_pod(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("umbel_operator.cli.at_silo.agent_upkeep.in_pod", lambda: False)
+    (site := tmp_path / "site.yaml").write_text("{silo: a, policy: {images: ['*']}, datasets: {ct: {volumeClaim: ct}}}")
+    check = ("agent", "check", "--site", site, "--backend", "kubernetes", "--volumes", "-n", "umbel")
+    cluster.put("PersistentVolumeClaim", "ct", "umbel", status={"phase": "Bound"})
+    assert "dataset ct: good" in umbel(*check)
+
+
+def test_an_agent_that_was_found_is_not_doubted(cluster: Cluster) -> None:
+    cluster.install("hub", "umbel", "west")
+    result = CliRunner().invoke(agent, ["pending"])
+    assert (result.exit_code, result.stderr) == (0, "silo west, in the namespace umbel\n")
+
+
+def test_only_the_installed_site_file_tells_the_network(cluster: Cluster, tmp_path: Path) -> None:
+    (site := tmp_path / "site.yaml").write_text("{silo: hospital-a, datasets: {named: {volumeClaim: ct}}}")
+    cluster.put("ConfigMap", "agent", "umbel", labels=CHART, data={"site.yaml": site.read_text()})
+    show = ("agent", "show", "--manifest", manifest(tmp_path))
+    assert "Network: The code can connect" in umbel(*show)
+    assert "Network: Not known" in umbel(*show, "--site", site)
 
 
 def test_a_service_is_told_what_the_environment_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -238,7 +238,7 @@ async def test_bad_input_gets_one_message_and_approves_nothing(tmp_path: Path) -
         ("approve a --jobs=2 --vary=image", "--vary image: cannot vary in a series; write seed"),
         ("approve a --jobs=2 --vary=silos.b", "cannot vary"),
         ("approve a --jobs=2 --vary=config.rate", 'no such value; it has "config.epochs", "config.lr"'),
-        ("approve a --jobs=2 --digest=0", "has another digest"),
+        (f"approve a --jobs=2 --digest={'0' * 64}", "has another digest"),
         ("approve a noisy --jobs=2", "name only its first"),
         ("approve noisy --jobs=2", r"set datasets\.named\.budget"),
         ("approve asks --jobs=2", "an analysis or a program gets no series"),
@@ -250,5 +250,6 @@ async def test_bad_input_gets_one_message_and_approves_nothing(tmp_path: Path) -
             await silo.command(*words.split())
     assert not (silo.state / "approvals/series.json").exists()
     await silo.command("approve", "a", "--jobs=2")
+    assert (await silo.command("pending")).count("the agent has not read that yet") == 1
     with pytest.raises(CliError, match=r"is the first job of series-\w+ already"):
         await silo.command("approve", "a", "--jobs=2")

@@ -217,6 +217,7 @@ async def test_a_site_file_for_the_other_way_is_refused(site: Any, through_entra
     ],
 )
 def test_the_owners_page_says_where_the_code_can_connect(site: Any, words: str, opened: str) -> None:
-    said = sections._network(site, site.datasets[client().dataset])
+    said = sections._network(site, site.datasets[client().dataset], installed=True)
     assert words in said.words
+    assert "Not known" not in said.words
     assert said.given == opened
