@@ -135,7 +135,7 @@ def check_the_tutorials_results(shell: Shell) -> None:
     slope, intercept = np.polyfit(rows["flipper_length_mm"], rows["body_mass_g"], 1)
     assert [row["estimate"] for row in regression["coefficients"]] == pytest.approx([intercept, slope], rel=0.006)
     assert "flipper_length_mm" in (shell.folder / "birds.html").read_text()
-    assert re.search(r"Complete +[1-9]\d* questions", shell.run("kubectl get fj birds"))
+    assert re.search(r"Complete +[1-9]\d* questions?", shell.run("kubectl get fj birds"))
     finished = "jsonpath=\"{..conditions[?(@.type=='Finished')].reason}\""
     assert shell.run(f"kubectl get fc -A -l umbel.dev/job=birds -o {finished}").split() == 3 * ["Ended"]
 

@@ -48,6 +48,11 @@ def manifest(silos: Sequence[str] = ("silo-1", "silo-2", "silo-3"), **spec: Any)
     return job_manifest("steered", sections, namespace="default")
 
 
+def looping(*arguments: str) -> dict[str, Any]:
+    """A job of the script `looping`."""
+    return manifest(app={"script": "looping.py", "args": list(arguments), "sample": "looping.py"}, metrics=[])
+
+
 class Control:
     """The control folder, through which a test steers `controlled` and `launcher`."""
 

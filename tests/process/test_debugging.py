@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from .harness import PATIENCE, Run, manifest
+from .harness import PATIENCE, Run, looping, manifest
 
 pytestmark = pytest.mark.process
 
@@ -72,6 +72,17 @@ def test_leaving_the_debugger_stops_the_run_and_the_terminal_is_as_it_was(run: R
     assert "Traceback" not in person.read_until("Stopped. Continue with: umbel run --resume")
     assert run.wait() == 130
     assert person.sees_typing()
+
+
+@pytest.mark.parametrize(("keys", "code"), [("c\n", 0), ("q\n", 130), ("\x03", 130)], ids=["c", "q", "Ctrl-C"])
+def test_a_script_has_the_debugger_too(run: Run, person: Person, keys: str, code: int) -> None:
+    run.start(looping("2", "1"), "--silo", "silo-2", terminal=person.terminal)
+    person.read_until(PROMPT)
+    person.type("p epoch + 42\n")
+    assert "43" in person.read_until(PROMPT)
+    person.type(keys)
+    assert "Traceback" not in person.read_until("Stopped. Continue" if code else "Complete: 2 rounds")
+    assert run.wait() == code
 
 
 def test_without_a_terminal_it_is_passed_over_with_a_line_that_names_the_option(run: Run) -> None:

@@ -116,7 +116,7 @@ def _load(name: str, location: str) -> click.Command:
 def umbel() -> None:
     """Federated learning in production: one FederatedJob, from a laptop to many clusters.
 
-    Begin with `umbel new my-job`, then `umbel run my-job`.
+    Begin with `umbel new my-job`, then `umbel run my-job`. To submit a job to a hub, use `kubectl apply -f`.
     """
 
 

@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 import copy
+import os
 from pathlib import Path
 from typing import Any
 
 import click
 
 from umbel.common.job_folder import manifest_path
+from umbel.errors import CliError
 
 OUT = ("-o", "--out", "--output")  # where a command writes
 
 
 class Manifest(click.Path):
-    """The path of a manifest. A folder stands for the job.yaml in it."""
+    """The path of a manifest. A folder stands for the job.yaml in it. ``of_runs``: also a run's directory does."""
 
-    def __init__(self, *, exists: bool = False) -> None:
+    def __init__(self, *, exists: bool = False, of_runs: bool = True) -> None:
         super().__init__(path_type=Path, exists=exists)
+        self._of_runs = of_runs
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if Path(value).suffix == ".py" and os.path.isfile(value):
+            remedy = "name it in a manifest's spec.app.script or spec.app.client; `umbel new` writes an example"
+            raise CliError(f"{value} is a Python file, not a manifest; {remedy}")
+        if not self._of_runs and all(os.path.exists(Path(value, name)) for name in ("run.json", "server")):
+            raise CliError(f"{value} is the directory of a run; name the job's manifest, or use --resume {value}")
         return super().convert(manifest_path(value), param, ctx)
 
 

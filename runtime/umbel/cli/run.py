@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 from rich.console import Console
@@ -19,7 +20,7 @@ from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
 from umbel.report.units import in_rounds, short
-from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
+from umbel.rounds.reasons import BUDGET_SPENT, SCRIPTS_ENDED, SOME_SCRIPTS_ENDED, STOP_CONDITION_MET
 from umbel.runner import final_rows, tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
@@ -38,7 +39,7 @@ from umbel.runner.supervisor import RunResult
 
 
 @click.command("run")
-@click.argument("job", type=Manifest(), required=False)
+@click.argument("job", type=Manifest(of_runs=False), required=False)
 @click.option(*OUT, type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
 @click.option("--resume", type=click.Path(path_type=Path), metavar="DIR", help="Continue a run that was stopped.")
 @click.option("--rounds", type=click.IntRange(1), metavar="N", help="Train until round N; default: spec.rounds.total.")
@@ -82,8 +83,8 @@ def run_command(
 
     The command starts the server and one client process for each silo, and shows the progress. They are connected over
     mutual TLS, with certificates that are made for this run. A process that dies is started again. Ctrl-C stops all of
-    them, and `--resume` continues after the last closed round. With `--silo`, breakpoint() in your code opens the
-    debugger.
+    them, and `--resume` continues after the last committed round. With `--silo`, breakpoint() in your code opens
+    the debugger.
 
     The client's code is imported from the manifest's folder. The run's directory gets the logs, the state of server and
     silos, the final model.safetensors and report.html. An analysis or a program leaves result.json in place of a model.
@@ -144,19 +145,36 @@ def _resume(
         run = RunDirectory.open(path)  # read again, since it may have changed before the lock was held
         if run.simulation.exists():
             raise CliError(f"{path} is a simulation; continue it with `umbel simulate --resume {path}`")
-        if load(run.job).spec.app.program:
+        if (app := load(run.job).spec.app).program:
             _check_program(run, path, rounds)
         if run.facts.outcome == "Complete" and rounds is None:
-            raise CliError(f"{path} is Complete; its model is {run.model} (to train on, add --rounds N)")
+            ended = run.facts.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)
+            advice = "" if ended else " (to train on, add --rounds N)"
+            raise CliError(f"{path} is Complete; its model is {run.model}{advice}")
         preflight.check_silo(silo, _reopen(run, data, eligibility, port))
+        earlier = {}
         if rounds is not None:
             from umbel.runner.extending import extend  # imports numpy, which other runs do not need
 
-            extend(run, rounds)
+            earlier = extend(run, rounds)
         run.save()
         loaded = preflight.read_job(run.job)
         streams.keep_going()
-        return _finish(run, loaded, _supervise(run, loaded, silo, port, quiet))
+        result = _supervise(run, loaded, silo, port, quiet)
+        if app.script and earlier.get("outcome") == "Complete":
+            _check_gain(run, loaded, result, earlier)
+        return _finish(run, loaded, result)
+
+
+def _check_gain(run: RunDirectory, job: FederatedJob, result: RunResult, earlier: dict[str, Any]) -> None:
+    """Raises CliError if a script's run has ended again without a new round. Only the script knows whether its loop had
+    ended just at the cap, or has another length now, so that cannot be refused in advance."""
+    from umbel.runner.extending import LONGER, take_back
+
+    if result.outcome in ("Complete", "Failed") and result.status and result.status.round == earlier["committed"]:
+        take_back(run, job, earlier)
+        why = result.reason if result.outcome == "Failed" else f"the scripts have ended; {LONGER}"
+        raise CliError(f"--rounds: no round was added, and {short(run.path)} stays Complete: {why}")
 
 
 def _check_program(run: RunDirectory, path: Path, rounds: int | None) -> None:
@@ -189,7 +207,8 @@ def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, q
         else _presenter(job.metadata.name, quiet, last_round(run), not debugged)
     )
     if not quiet:
-        extent = f"{len(job.spec.silos)} silos" + ("" if program else f", {in_rounds(job.spec.rounds.total)}")
+        rounds = "at most " * bool(job.spec.app.script) + in_rounds(job.spec.rounds.total)
+        extent = f"{len(job.spec.silos)} silos" + ("" if program else f", {rounds}")
         click.echo(f"{job.metadata.name}: {extent}, in {short(run.path)}")
     return run_job(run, job, presenter, debugged=debugged, port=port)
 

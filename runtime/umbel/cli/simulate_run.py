@@ -122,10 +122,11 @@ def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
 
 def _extent(plan: SimulationPlan) -> str:
     rounds = plan.job.spec.rounds
+    total = "at most " * bool(plan.job.spec.app.script) + in_rounds(rounds.total)
     if plan.baseline:
         how = "all data in one place" if plan.baseline == "central" else f"{plan.evaluators:,} clients, each alone"
-        return f"{how}, {in_rounds(rounds.total)}"
-    return f"{plan.population:,} virtual clients, {rounds.updates:,} a round, {in_rounds(rounds.total)}"
+        return f"{how}, {total}"
+    return f"{plan.population:,} virtual clients, {rounds.updates:,} a round, {total}"
 
 
 def _presenter(job: str, quiet: bool) -> Presenter:

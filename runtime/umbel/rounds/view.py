@@ -113,7 +113,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         reason = reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED
         queued = len(state.membership.queued())
         waiting = f"; {queued} wait in the queues of their sites" if queued else ""
-        return reason, f"{connected} members are connected; a round needs {quorum}{waiting}"
+        are = "member is" if connected == 1 else "members are"
+        return reason, f"{connected} {are} connected; a round needs {quorum}{waiting}"
     if len(available) < quorum:
         message = f"{len(available)} of {connected} connected members are eligible; a round needs {quorum}"
         return reasons.QUORUM_NOT_ELIGIBLE, message

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import with_result
 from umbel.manifest.read import with_rounds
+from umbel.rounds.reasons import SCRIPTS_ENDED, SOME_SCRIPTS_ENDED
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.data_names import file_metadata
@@ -15,9 +20,12 @@ from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.storage.lock import StateLock, StateLocked
 
+LONGER = "a script's loop cannot be lengthened, so start a new run with more epochs"
 
-def extend(run: RunDirectory, total: int) -> None:
-    """Let the run go on until round ``total``. It can be repeated after a crash. Raises CliError or JobError."""
+
+def extend(run: RunDirectory, total: int) -> dict[str, Any]:
+    """Let the run go on until round ``total``, and return the engine's earlier state. It can be repeated after a crash.
+    Raises CliError or JobError."""
     job, text = with_rounds(run.job, total)
     job = resolve(job)
     if (result := kept_result(run.server_state)) is not None:
@@ -27,24 +35,42 @@ def extend(run: RunDirectory, total: int) -> None:
         raise CliError(f"--rounds {total}: {fault}; start a new run, which spends a budget of its own")
     if run.model.exists() and not run.checkpoints():
         raise CliError(f"{run.server_state} has no checkpoint to continue; start a new run from {run.model}")
+    with _checkpoints(run, job) as store:
+        earlier = _reopen(store, job)
+    files.replace(run.job, text)
+    return earlier
+
+
+def take_back(run: RunDirectory, job: FederatedJob, earlier: dict[str, Any]) -> None:
+    """Gives a run that has gained no round its ``earlier`` end again."""
+    with _checkpoints(run, job) as store:
+        if (loaded := store.load(mapped=True)) is not None:
+            store.update_state({**loaded.state, "engine": earlier})
+    run.facts.outcome, run.facts.reason = earlier["outcome"], earlier["reason"]
+    run.save()
+
+
+@contextlib.contextmanager
+def _checkpoints(run: RunDirectory, job: FederatedJob) -> Iterator[CheckpointStore]:
     try:
         lock = StateLock(run.server_state)
         try:
             about = file_metadata(job.spec.settings().common)
-            _reopen(CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch, about=about), job)
+            yield CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch, about=about)
         finally:
             lock.release()
     except (StateLocked, CheckpointError) as error:
         raise CliError(str(error)) from error
-    files.replace(run.job, text)
 
 
-def _reopen(store: CheckpointStore, job: FederatedJob) -> None:
-    """Remove the job's end from its checkpoint."""
+def _reopen(store: CheckpointStore, job: FederatedJob) -> dict[str, Any]:
+    """Remove the job's end from its checkpoint. Returns the engine's earlier state; empty if there is none."""
     if (loaded := store.load(mapped=True)) is None:
-        return
+        return {}
     check_compatible(job, loaded)
     saved, total = SavedState.from_json(loaded.state["engine"]), job.spec.rounds.total
+    if saved.outcome == "Complete" and (saved.is_closed or saved.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)):
+        raise CliError(f"--rounds {total}: the scripts have ended after round {saved.committed}; {LONGER}")
     if total <= saved.committed:
         fault = f"the run is at round {saved.committed} already"
         raise CliError(f"--rounds {total}: {fault}; give the new total, at least {saved.committed + 1}")
@@ -52,3 +78,4 @@ def _reopen(store: CheckpointStore, job: FederatedJob) -> None:
         saved.reopen()
     saved.edits.pop("total", None)
     store.update_state({**loaded.state, "engine": saved.to_json()})
+    return dict(loaded.state["engine"])

@@ -91,9 +91,9 @@ def test_the_reason_for_waiting_is_shown_once_and_not_while_clients_start(
         (1, "WaitingForMembers"),
         (1, "QuorumNotConnected"),
     ):
-        message = f"{connected} members are connected; a round needs 3"
+        message = f"{connected} of 3 members are connected"
         advice.show(said(phase="Gathering", reason=reason, message=message))
-    assert capsys.readouterr().err == "no round can open yet: 1 members are connected; a round needs 3\n"
+    assert capsys.readouterr().err == "no round can open yet: 1 of 3 members are connected\n"
 
 
 def test_a_metric_that_is_withheld_is_not_missing_in_silence(

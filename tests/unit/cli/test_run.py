@@ -252,3 +252,12 @@ def test_report_written_elsewhere(folder: Path) -> None:
     assert invoke("report", "run", "--out", "page.html").exit_code == 0
     assert Path("page.html").read_text().startswith("<!doctype html>")
     assert main.run(["report", "run", "--out", "no/such/folder.html"]) == 2
+
+
+def test_a_python_file_or_the_directory_of_a_run_is_not_taken_for_a_job(folder: Path) -> None:
+    (RunDirectory.create(Path("earlier"), Path("job.yaml"), {}).path / "server").mkdir(exist_ok=True)
+    for given, words in (("client.py", "is a Python file, not a manifest"), ("earlier", "or use --resume earlier")):
+        error = CliRunner().invoke(main.umbel, ["run", given]).exception
+        assert isinstance(error, CliError)
+        assert words in str(error)
+    assert not (folder / "runs").exists()

@@ -190,7 +190,7 @@ def get(
     kubeconfig: Path | None,
     context: str | None,
 ) -> None:
-    """Copy the last model of JOB into a file, whether the job is complete, running or failed. For an analysis or a
+    """Copy the last model of JOB into a file. The job may be complete, running or failed. For an analysis or a
     program that is Complete, copy the results into a folder.
 
     A temporary pod reads the volume, so you need permission to create and delete pods in the job's namespace, and

@@ -264,7 +264,7 @@ def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, An
         return dict(before)
     if job.spec.app.program is not None:
         asked = max(answer.get("round", 0), before.get("number", 0))  # a restarted program may ask some again
-        return {"number": asked, "attempt": 0, "progress": f"{asked} questions"}
+        return {"number": asked, "attempt": 0, "progress": f"{asked} question" + "s" * (asked != 1)}
     total = job.spec.rounds.total
     if not answer:
         return {"number": 0, "attempt": 0, **before, "total": total, "progress": f"{before.get('number', 0)}/{total}"}

@@ -8,6 +8,7 @@ import runpy
 import signal
 import sys
 import traceback
+from bdb import BdbQuit
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 
@@ -88,6 +89,9 @@ def _failed(error: BaseException, name: str) -> EndedBadly:
     failure = Failure.of(error)
     if isinstance(error, Unsupported):
         return EndedBadly(f"{place_of(error)}: {error}", True, failure.reason, failure.exception)
+    if isinstance(error, BdbQuit):
+        text = f"{name} was ended by its debugger; remove breakpoint(), or debug a silo: umbel run JOB --silo NAME"
+        return EndedBadly(text, False, failure.reason, BdbQuit.__name__)
     if isinstance(error, SystemExit):
         text = f"{name} called sys.exit({error.code!r})" + "; check spec.app.args" * (error.code == 2)
     else:

@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import weakref
+from bdb import BdbQuit
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from multiprocessing import Pipe
 from pathlib import Path
@@ -69,6 +70,7 @@ class ScriptProcess:
         self.saved = bytearray()  # the checkpoint that came with the last answer
         self._name = os.path.basename(command[0])
         self._failed = threading.Event()
+        self._has_terminal = folder is not None and not logged and os.isatty(0)  # as with `umbel run --silo`
         held = contextlib.ExitStack()
         self.close = weakref.finalize(self, held.close)
         output = held.enter_context((folder / LOG).open("ab")) if folder and logged else None
@@ -81,7 +83,7 @@ class ScriptProcess:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", "umbel.client.scripts", str(theirs.fileno())],
                 pass_fds=[theirs.fileno()],
-                stdin=subprocess.DEVNULL,
+                stdin=None if self._has_terminal else subprocess.DEVNULL,
                 stdout=output if folder else subprocess.DEVNULL,
                 stderr=errors,
                 env={**os.environ, lifeline.VARIABLE: str(os.getpid())},
@@ -129,6 +131,8 @@ class ScriptProcess:
                 elif isinstance(message, Remark):
                     progress.remarks += (message,)
                 elif isinstance(message, EndedBadly):
+                    if self._has_terminal and message.exception == BdbQuit.__name__:
+                        raise BdbQuit
                     kind = Unsuitable if message.misuse else ScriptFailed
                     raise _described(kind(message.text), message.reason, message.exception)
                 else:
@@ -141,9 +145,11 @@ class ScriptProcess:
             how = describe_end(self._process.wait())
             self.close()
             raise _described(ScriptFailed(f"{self._name} {how}"), MEMORY if how == KILLED else CODE, "") from None
-        except BaseException:
+        except BaseException as error:
             self._failed.set()
             self.close()
+            if self._has_terminal and isinstance(error, KeyboardInterrupt):  # Ctrl-C, also at the debugger's prompt
+                raise BdbQuit from None
             raise
 
     def _receive(self, progress: Progress) -> Any:
