@@ -169,7 +169,8 @@ def _reachability(view: JobView) -> str:
 def _too_many_denials(view: JobView) -> str:
     """Returns the message for a job that has no quorum without the silos that have denied it, and "" for any other."""
     counted, quorum = counting(view.job, view.silos), needed(view.obj, view.job, view.observed)
-    left = sum(not silo_table.has_denied(silo) for silo in counted)
+    kept_out = (reasons.SILO_SUSPENDED, reasons.NOT_ADMITTED, reasons.VERSION_MISMATCH)  # by the hub, not by the silo
+    left = sum(silo.reason in kept_out or not silo_table.has_denied(silo) for silo in counted)
     if left >= min(quorum, len(counted)):
         return ""
     return f"{reasons.TOO_MANY_DENIALS}: it needs {quorum}, and has {left} left"

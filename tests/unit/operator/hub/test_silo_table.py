@@ -182,6 +182,15 @@ def test_a_job_that_denials_leave_without_a_quorum_says_so(answer: str, denials:
     assert ("connected" in shown) != stuck
 
 
+def test_silos_that_the_hub_has_suspended_have_denied_nothing() -> None:
+    world = started()
+    for silo in SILOS[:2]:
+        world.silo(silo, suspended=True)
+    world.serve("Gathering", message="2 members are connected")
+    world.settle()
+    assert world.condition("Progressing")["message"] == "2 members are connected"
+
+
 def test_the_author_of_a_refused_script_learns_the_rule() -> None:
     world = undecided("ClientNotAllowed", app={"image": "a/b", "script": "train.py"}, rounds=None)
     assert "policy.scripts" in screen(world)
