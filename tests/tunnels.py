@@ -85,6 +85,7 @@ class InspectingProxy:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError, EOFError):
+            stack.callback(writer.close)  # of the TLS layer, after the socket below it has been aborted
             stack.callback(writer.transport.abort)
             head = await reader.readuntil(b"\r\n\r\n")
             status = 200 if head.startswith(f"CONNECT {HOST}:443 ".encode()) else 403
@@ -93,6 +94,7 @@ class InspectingProxy:
             if status == 200:
                 await writer.start_tls(self._context)
                 there, back = await asyncio.open_connection("127.0.0.1", self.port)
+                stack.callback(back.close)
                 stack.callback(back.transport.abort)
                 if self._onward is not None:
                     await back.start_tls(self._onward, server_hostname=HOST)
