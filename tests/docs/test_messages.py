@@ -57,6 +57,7 @@ def messages() -> list[tuple[str, str]]:
     return [(file, text) for file, text in found if " " in text and not text.startswith("\nimport ")]  # no programs
 
 
+@functools.cache
 def children(command: click.Command) -> dict[str, click.Command]:
     if not isinstance(command, click.Group):
         return {}

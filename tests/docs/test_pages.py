@@ -163,7 +163,8 @@ def test_no_file_contains_local_paths_or_host_names() -> None:
             text = path.read_text("utf-8")
         except UnicodeDecodeError:
             continue
-        hits += [f"{path.relative_to(ROOT)}: {hit[0]}" for hit in found.finditer(text)]
+        if any(word in text for word in words):  # far quicker than the pattern
+            hits += [f"{path.relative_to(ROOT)}: {hit[0]}" for hit in found.finditer(text)]
     assert not hits
 
 
