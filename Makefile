@@ -54,7 +54,7 @@ test-frameworks: .venv/.frameworks  ## torch and the other frameworks, and the o
 	$(PY) -m pytest --tier frameworks -n 3 --dist worksteal --durations=25
 
 test-system: system-programs .venv/.frameworks  ## Kubernetes, Slurm, Prometheus, C; needs root, and asks before it installs them
-	hack/tests $(MEANWHILE)
+	hack/tests $(PASSES)
 
 test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes
 	$(PY) -m pytest --tier basic $(PARALLEL) -m "not process"

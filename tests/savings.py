@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import itertools
 import os
 import re
 import sys
+from collections.abc import Generator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tiers import tier_of
@@ -20,6 +23,16 @@ gc.disable()
 
 MODULES = pytest.StashKey[int]()  # how many were imported at the last `gc.freeze`
 _numbers = itertools.count()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Any, Any]:
+    """Workers take turns to import a module. In a new checkout, only the first then compiles it and what it imports."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as module:
+        fcntl.flock(module, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -54,10 +67,9 @@ def _cheap_processes(request: pytest.FixtureRequest) -> None:
     """Each silo of a run mirrors the working directory, so that is an empty one rather than the repository. And each
     import of aiohttp reads the system's CAs twice, which only a framework that downloads a model needs."""
     markers = {marker.name for marker in request.node.iter_markers()}
-    if "process" not in markers or tier_of(markers) == "system":
-        return
-    monkeypatch = request.getfixturevalue("monkeypatch")
-    (empty := request.getfixturevalue("tmp_path").with_name("cwd")).mkdir()
-    monkeypatch.chdir(empty)
-    if "frameworks" not in markers:
-        monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
+    is_local_run = "process" in markers and tier_of(markers) != "system"
+    if is_local_run:
+        (empty := request.getfixturevalue("tmp_path").with_name("cwd")).mkdir()
+        request.getfixturevalue("monkeypatch").chdir(empty)
+    if "api" in markers or (is_local_run and "frameworks" not in markers):
+        request.getfixturevalue("monkeypatch").setenv("SSL_CERT_FILE", os.devnull)
