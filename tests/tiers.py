@@ -6,7 +6,10 @@
 | `frameworks` | `make test-frameworks` | otherwise `frameworks`, or `process` but not `essential`     |
 | `basic`      | `make test`            | all others                                                   |
 
-A module may import at its top what the markers in its own `pytestmark` need. It is not imported for a lower tier.
+A module may import at its top what the markers in its own `pytestmark` need. It is not imported for a lower tier. The
+system tier imports only the modules that name one of its markers.
+
+The tests that are marked `outside_ci` belong to their tier, but are skipped if `CI` is set.
 """
 
 from __future__ import annotations
@@ -50,8 +53,13 @@ def module_markers(path: Path) -> set[str]:
     }
 
 
+def names_a_system_marker(path: Path) -> bool:
+    source = path.read_text("utf-8")
+    return any(f"mark.{marker}" in source for marker in SYSTEM_MARKERS)
+
+
 def tool_is_missing(reason: str) -> NoReturn:
-    """Skips a test whose program this machine could not get. In CI, where nothing may be left out, it fails."""
+    """Skips a test whose program this machine could not get. In CI, which has to have all programs, it fails."""
     if os.environ.get("CI"):
         pytest.fail(reason)
     pytest.skip(reason)
@@ -79,9 +87,11 @@ def _is_left_out(markers: Collection[str], config: pytest.Config) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leaves out the modules whose tests are all in a higher tier than the one that runs."""
+    """Leaves out the modules that can have no test of the tier that runs."""
     if not collection_path.match("test_*.py"):
         return None
+    if config.getoption("tier") == "system":
+        return None if names_a_system_marker(collection_path) else True
     # A test's own markers can only raise its tier above that of its module. The exception is `essential`.
     lowest = tier_of({*module_markers(collection_path), "essential"})
     running = config.getoption("tier") or ("basic" if _lacks_frameworks() else "system")
@@ -92,7 +102,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     kept: list[pytest.Item] = []
     left_out: list[pytest.Item] = []
     for item in items:
-        (left_out if _is_left_out({marker.name for marker in item.iter_markers()}, config) else kept).append(item)
+        markers = {marker.name for marker in item.iter_markers()}
+        if tier_of(markers) == "system" and not names_a_system_marker(item.path):
+            raise pytest.UsageError(f"no tier would run {item.nodeid}; write its markers in its own module")
+        if "outside_ci" in markers and os.environ.get("CI"):
+            item.add_marker(pytest.mark.skip(reason="benchmarks and pretrained models run outside CI"))
+        (left_out if _is_left_out(markers, config) else kept).append(item)
     if left_out:
         config.hook.pytest_deselected(items=left_out)
         items[:] = kept

@@ -11,7 +11,7 @@ from docs.text import ROOT, blocks, commands
 
 from .federation import Federation
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.outside_ci]
 
 SCRIPT = "benchmarks/recovery.py"
 

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.process
 
 BY_HAND = ("openssl", "umbel server", "umbel client", "curl")  # in test_by_hand, together
 NODES = ("recovery.py",)  # in tests/cluster/test_recovery
+AS_IT_IS = ".venv/bin/umbel run examples/stragglers/job.yaml"  # in tests/examples
 TUTORIAL = ROOT / "docs/tutorial.md"  # in test_tutorial, in their order
 TARGETS_TO_RUN = ("run",)  # other targets are tests themselves, or take long: what they would do is looked at
 MORE_SILOS = re.compile(r"^ +- \{name: silo-([4-9]|\d\d).*\n", re.MULTILINE)
@@ -24,7 +25,11 @@ def needs(block: Block, *words: str) -> bool:
     return any(word in block.text for word in words)
 
 
-ELSEWHERE = [block for block in blocks("sh") if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL]
+ELSEWHERE = [
+    pytest.param(block, marks=[pytest.mark.outside_ci] if needs(block, "benchmarks/") else [])
+    for block in blocks("sh")
+    if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL
+]
 
 
 @pytest.mark.parametrize("block", ELSEWHERE, ids=str)
@@ -33,6 +38,8 @@ def test_commands(block: Block, tmp_path: Path) -> None:
     for job in (folder / "examples").glob("*/job.yaml"):
         job.write_text(MORE_SILOS.sub("", re.sub(r"\btotal: \d+", "total: 3", job.read_text("utf-8"))), "utf-8")
     for command in commands(block):
+        if command == AS_IT_IS:
+            continue
         if command.startswith("make "):
             target = command.removeprefix("make ")
             said = make(target, folder, dry=target not in TARGETS_TO_RUN)

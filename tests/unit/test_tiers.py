@@ -35,6 +35,12 @@ def test_adapter_on_slurm(): pass
 }
 
 
+def run_pytest(folder: Path, *options: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    variables |= {"PYTHONPATH": str(Path(tiers.__file__).parent), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-p", "tiers", "-q", *options]
+    return subprocess.run(command, cwd=folder, env=os.environ | variables, capture_output=True, text=True)
+
+
 @pytest.mark.parametrize(
     ("tier", "expected"),
     [
@@ -48,11 +54,21 @@ def test_a_tier_has_its_tests(tier: str, expected: set[str], tmp_path: Path) -> 
         (tmp_path / name).write_text(f"import pytest\n{text}")
     if tier != "basic":
         (tmp_path / "heavy.py").touch()
-    environment = {**os.environ, "PYTHONPATH": str(Path(tiers.__file__).parent), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "tiers", "--tier", tier, "--collect-only", "-q"]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    done = run_pytest(tmp_path, "--tier", tier, "--collect-only")
     assert done.returncode == 0, done.stdout
     assert set(re.findall(r"^\S+::test_(\w+)$", done.stdout, re.MULTILINE)) == expected
+
+
+def test_a_test_that_no_tier_would_run_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "marks.py").write_text("import pytest\nhelm = pytest.mark.system")
+    (tmp_path / "test_lost.py").write_text("from marks import helm\n@helm\ndef test_chart(): pass")
+    assert "no tier would run test_lost.py::test_chart" in run_pytest(tmp_path, "--tier=basic").stderr
+
+
+@pytest.mark.parametrize(("ci", "outcome"), [("", "1 passed"), ("true", "1 skipped")])
+def test_a_benchmark_is_skipped_only_in_ci(ci: str, outcome: str, tmp_path: Path) -> None:
+    (tmp_path / "test_speed.py").write_text("import pytest\n@pytest.mark.outside_ci\ndef test_benchmark(): pass")
+    assert outcome in run_pytest(tmp_path, "--tier=basic", CI=ci).stdout
 
 
 @pytest.mark.parametrize(("ci", "outcome"), [("", pytest.skip.Exception), ("true", pytest.fail.Exception)])
