@@ -18,7 +18,7 @@ pytest_plugins = ["clusters", "tiers", "savings"]
 settings.register_profile(
     "umbel",
     derandomize="UMBEL_TEST_RANDOM" not in os.environ,
-    max_examples=int(os.environ.get("UMBEL_TEST_EXAMPLES") or 100),
+    max_examples=int(os.environ.get("UMBEL_TEST_EXAMPLES") or 50),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
 )

@@ -232,7 +232,7 @@ class Federation:
             "trustDomain": "umbel.local",
             "app": {"image": IMAGE, "client": job.spec.app.client},
             "dataset": entry.dataset,
-            "privacy": {"minCohort": 3, "minExamples": 11},
+            "privacy": {"minCohort": job.spec.privacy.min_cohort, "minExamples": 11},
             "activeDeadlineSeconds": 86_400,
             "server": {"url": self.endpoints["federation"], "name": pki.server_name(self.job, "default")},
             "authorities": self.authority.bundle.decode(),

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from agent.centre import HPC, SILOS
 from agent.federation import ROOT, Agent, Federation, federation, process_site, slurm_site, until
 from cluster.federation import unasked
@@ -31,7 +32,7 @@ def add(job: Federation, cluster: Site, silo: str, dataset: dict[str, Any], **mo
 
 def until_complete(job: Federation) -> None:
     def ended() -> bool:
-        for silo in SILOS:
+        for silo in job.silos:
             job.client(silo)
         return job.server_exit() is not None
 
@@ -57,21 +58,25 @@ def test_silos_that_have_pinned_each_other_train_under_masks(api: Api, cluster: 
 
 @pytest.mark.frameworks
 def test_dp_sgd_runs_once_the_ledger_is_open_and_is_debited(api: Api, tmp_path: Path) -> None:
+    """With one silo, because importing the libraries takes longer than the training."""
     example, budget = ROOT / "examples/dp-sgd", {"unit": "Example", "epsilon": 1.2, "delta": 1e-5}
     process = {**process_site()["process"], "appPath": [str(example)]}
-    silos = [{"name": silo, "dataset": f"digits-{number}-of-3"} for number, silo in enumerate(SILOS, 1)]
-    spec = {"rounds": {"total": 2, "timeoutSeconds": 300}, "evaluation": {"everyRounds": 2}, "silos": silos}
-    with federation(api, tmp_path, SILOS, example=example, preflight=True, **spec) as job:
-        for silo in silos:
-            datasets = {silo["dataset"]: {"budget": budget} if silo is silos[0] else {}}
-            job.add(silo["name"], {"datasets": datasets, "process": process}, "--backend=process")
-        careful = job.agents[SILOS[0]]
+    privacy = yaml.safe_load((example / "job.yaml").read_text())["spec"]["privacy"]
+    spec = {
+        "rounds": {"total": 2, "timeoutSeconds": 300},
+        "evaluation": {"everyRounds": 2},
+        "silos": [{"name": HPC, "dataset": "digits-1-of-3"}],
+        "privacy": privacy | {"minCohort": 1, "allowSmallCohort": True},
+    }
+    policy = {**unasked("*"), "privacy": {"minCohort": 1}}
+    site = {"datasets": {"digits-1-of-3": {"budget": budget}}, "process": process, "policy": policy}
+    with federation(api, tmp_path, [HPC], example=example, preflight=True, **spec) as job:
+        careful = job.add(HPC, site, "--backend=process")
         job.await_condition(careful.silo, "Accepted", "BudgetSpent")
         job.change(careful.silo, preflight=True)
         careful.ask("ledger", "--open", "digits-1-of-3", "--spent", "0")
-        for silo in SILOS:
-            job.await_condition(silo, "Ready", "Running")
-        until(lambda: job.connected() == len(SILOS) or None, "the end of the preflight")
+        job.await_condition(careful.silo, "Ready", "Running")
+        until(lambda: job.connected() == 1 or None, "the end of the preflight")
         assert float(careful.ask("ledger").splitlines()[1].split()[-1]) == 0
         job.change(careful.silo, preflight=False)
         until_complete(job)

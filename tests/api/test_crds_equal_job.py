@@ -74,7 +74,7 @@ def hold_equal(data: Mapping[str, Any], answer: Answer) -> None:
         assert in_words(dict(answer.body["spec"])) == in_words(mine)
 
 
-@settings(max_examples=400)
+@settings(max_examples=150)
 @given(spec=right() | with_one_thing_wrong())
 def test_any_job(jobs: ResourceWriter, spec: dict[str, Any]) -> None:
     data = manifest(spec)

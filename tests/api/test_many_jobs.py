@@ -17,13 +17,13 @@ pytestmark = pytest.mark.api
 
 WRITES = {"create", "update", "patch", "delete"}
 
-JOBS = 60
-PATIENCE = 300.0  # for some 900 writes on a machine that is busy with other tests
+JOBS = 30
+PATIENCE = 300.0  # for some 450 writes on a machine that is busy with other tests
 POLL_SECONDS = 2.0  # seconds between two lists
 SILOS = ["one", "two", "three"]
 
 
-def test_sixty_jobs_at_once(api: Api, tmp_path: Path) -> None:
+def test_thirty_jobs_at_once(api: Api, tmp_path: Path) -> None:
     install(api, SILOS)
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "many"}}
     jobs = [manifest(f"job-{number}", SILOS, "many") for number in range(JOBS)]

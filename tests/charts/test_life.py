@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -61,9 +62,14 @@ def last_release(folder: Path) -> Path:
 
 @pytest.fixture
 def installed(whole: Installed) -> Iterator[Installed]:
-    """A hub and three silos; what a test changed or removed of them is put right."""
-    whole.install_hub("--reset-values")
-    at_once(whole.install_silo)
+    """A hub and three silos; what a test has rolled back or removed of them is installed again."""
+    version = yaml.safe_load((charts.HUB / "Chart.yaml").read_text())["appVersion"]
+    releases = json.loads(whole.helm("list", "--all-namespaces", "--deployed", "--output=json"))
+    current = {release["namespace"] for release in releases if release["app_version"] == version}
+    if SYSTEM not in current:
+        whole.install_hub("--reset-values")
+    if missing := [silo for silo in SILOS if silo not in current]:
+        at_once(whole.install_silo, missing)
     yield whole
     if whole.names("crd", "-l", "app.kubernetes.io/part-of=umbel"):
         whole.kubectl("delete", "fj", "--all", "--wait=true", "--timeout=120s")

@@ -34,9 +34,10 @@ OPERATOR = {
 READ = "import sys, urllib.request as u; sys.stdout.buffer.write(u.urlopen(sys.argv[1], timeout=10).read())"
 
 
-def test_the_servers_metrics_after_some_rounds(federation: Federation) -> None:
+def test_the_servers_metrics_after_some_rounds(federation: Federation, troubled: str) -> None:
     """One scrape shows whole rounds, so that its numbers agree with one another."""
-    with federation.job("measured", rounds__total=ENDLESS) as job:
+    app = {"image": troubled, "client": "troubled:app"}
+    with federation.job("measured", app=app, rounds__total=ENDLESS) as job:
         job.until_round(3)
         seen = job.server_metrics()
         assert seen.families.keys() >= SERVER

@@ -70,8 +70,11 @@ def test_a_server_that_cannot_be_configured_fails_with_its_own_words(federation:
         assert "spec.app.client" in federation.umbel("model", "logs", "wrong-client")
 
 
-def test_a_silo_that_is_away_when_the_job_is_deleted_cleans_up_when_it_is_back(federation: Federation) -> None:
-    with federation.job("deleted", rounds={"total": ENDLESS}) as job:
+def test_a_silo_that_is_away_when_the_job_is_deleted_cleans_up_when_it_is_back(
+    federation: Federation, troubled: str
+) -> None:
+    app = {"image": troubled, "client": "troubled:app"}
+    with federation.job("deleted", app=app, rounds={"total": ENDLESS}) as job:
         job.until_round(1)
         federation.kill("silo-4")
         try:

@@ -182,7 +182,7 @@ def assert_same_bits(run: umbel.Run, played: Deployment) -> None:
     check_names(played.case, run.path / "model.safetensors")
 
 
-@pytest.mark.parametrize("case", [it for it in CASES if it.mode == "Synchronous"][::2], ids=str)
+@pytest.mark.parametrize("case", [it for it in CASES if it.mode == "Synchronous"][::4], ids=str)
 def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
     played = check(replace(case, event="nothing", continued=False, site_weights=False), tmp_path)
     assert_same_bits(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import json
 import os
 import signal
@@ -98,6 +99,14 @@ def certify(authority: pki.Authority, directory: Path, names: Sequence[x509.Gene
     return credentials
 
 
+@functools.cache  # the tests poll hundreds of series, and parsing them would take longer than the server's work
+def _short_name(series: str) -> str:
+    ((sample,),) = (family.samples for family in text_string_to_metric_families(f"{series} 0\n"))
+    labels = {k: v for k, v in sample.labels.items() if k not in ("fl_namespace", "fl_job")}
+    shown = ",".join(f"{k}={v}" for k, v in sorted(labels.items()))
+    return f"{sample.name}{{{shown}}}" if shown else sample.name
+
+
 @dataclass
 class Deployment:
     """A running server and the credentials of everybody."""
@@ -130,11 +139,8 @@ class Deployment:
         with urllib.request.urlopen(f"{self.endpoints['http']}/metrics", timeout=PATIENCE) as answer:
             text = answer.read().decode()
         found = {}
-        for family in text_string_to_metric_families(text):
-            for sample in family.samples:
-                labels = {k: v for k, v in sample.labels.items() if k not in ("fl_namespace", "fl_job")}
-                shown = ",".join(f"{k}={v}" for k, v in sorted(labels.items()))
-                found[f"{sample.name}{{{shown}}}" if shown else sample.name] = sample.value
+        for series, value in (line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#")):
+            found[_short_name(series)] = float(value)
         return found
 
     def log(self) -> str:

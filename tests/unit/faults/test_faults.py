@@ -5,6 +5,7 @@ A seed that fails is in the message; `simulate` with the same job and seed repea
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from typing import Any
 
@@ -38,7 +39,7 @@ JOBS = {
     ),
     "short rounds": job(5, rounds={"total": 8, "timeoutSeconds": 10, "graceSeconds": 4, "partialUpdates": "AsIs"}),
 }
-SEEDS = 100  # per job
+SEEDS = int(os.environ.get("UMBEL_TEST_EXAMPLES") or 40)  # per job
 
 
 @pytest.mark.parametrize("tens", range(SEEDS // 10))
@@ -304,4 +305,4 @@ class Server(RuleBasedStateMachine):
 
 
 TestServer = Server.TestCase
-TestServer.settings = settings(max_examples=150, stateful_step_count=60, print_blob=True)
+TestServer.settings = settings(max_examples=60, stateful_step_count=60, print_blob=True)

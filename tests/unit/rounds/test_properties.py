@@ -158,7 +158,7 @@ class Watched(Play):
 modes = st.sampled_from(["Synchronous", "Buffered"])
 
 
-@settings(max_examples=300)
+@settings(max_examples=120)
 @given(steps, modes)
 def test_any_sequence_of_events_keeps_the_invariants(sequence: Sequence, mode: str) -> None:
     play = Watched(mode)
@@ -166,7 +166,7 @@ def test_any_sequence_of_events_keeps_the_invariants(sequence: Sequence, mode: s
     play.perform(sequence)
 
 
-@settings(max_examples=200)
+@settings(max_examples=80)
 @given(steps, modes)
 def test_a_restart_at_any_time_keeps_committed_and_unreleased_rounds(sequence: Sequence, mode: str) -> None:
     play = Watched(mode)

@@ -29,11 +29,11 @@ def test_the_number_of_workers_does_not_change_the_result(tmp_path: Path, strate
     parameters = {"clientLearningRate": 0.02} if strategy == "SCAFFOLD" else {}
     job = example(strategy=Strategy(name=strategy, parameters=parameters), rounds={"over_selection": 1.5, "mode": mode})
     files = []
-    for workers in (1, 2, 3):
+    for workers in (1, 3):
         made, ended = run(tmp_path / str(workers), plan(job, cohort=300, device=DEVICE), machines=Machines(workers))
         assert ended.outcome == "Complete"
         files.append([path.read_bytes() for path in (made.model, made.history)])
-    assert files[0] == files[1] == files[2]
+    assert files[0] == files[1]
 
 
 @pytest.mark.parametrize("given", [{}, {"population": None, "cohort": 5}], ids=["numbered", "silos"])

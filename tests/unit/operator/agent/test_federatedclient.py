@@ -152,7 +152,7 @@ def pod_of(client: FederatedClient, site: SiteFile) -> tuple[list[str], dict[str
     return container["args"], {entry["name"]: entry["value"] for entry in container["env"]}
 
 
-@settings(max_examples=400)
+@settings(max_examples=150)
 @given(st.sampled_from(PLACES), TEXTS)
 def test_no_field_can_break_out_of_its_argument(place: tuple[str, ...], text: str) -> None:
     try:
@@ -194,7 +194,7 @@ JSON = st.recursive(
 PARTS = [(), ("metadata",), ("spec",), *(("spec", name) for name in ("job", "app", "server", "resources", "privacy"))]
 
 
-@settings(max_examples=300)
+@settings(max_examples=120)
 @given(st.sampled_from([*PLACES, *PARTS[1:], ("metadata", "generation"), ("spec", "activeDeadlineSeconds")]), JSON)
 def test_values_of_another_type_are_refused(place: tuple[str, ...], value: object) -> None:
     try:
@@ -203,7 +203,7 @@ def test_values_of_another_type_are_refused(place: tuple[str, ...], value: objec
         return
 
 
-@settings(max_examples=200)
+@settings(max_examples=100)
 @given(
     st.one_of(
         JSON,

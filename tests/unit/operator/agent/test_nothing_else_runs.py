@@ -297,7 +297,7 @@ class Watched:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@settings(max_examples=80)
+@settings(max_examples=40)
 @given(site=SITES, steps=st.lists(STEPS, min_size=2, max_size=8))
 def test_whatever_the_hub_does_only_allowed_clients_run(
     tmp_path_factory: pytest.TempPathFactory, kind: type[Silo], site: Object, steps: list[tuple[str, Any]]

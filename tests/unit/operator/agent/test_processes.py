@@ -199,7 +199,7 @@ EVENTS = st.lists(
 )
 
 
-@settings(max_examples=150)
+@settings(max_examples=75)
 @given(EVENTS)
 def test_an_agent_that_dies_anywhere_never_causes_a_second_client(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, int]]

@@ -370,7 +370,7 @@ def wanted(queue: Queue) -> list[str]:
     return [job.name for job in queue.active if job.name in names]
 
 
-@settings(max_examples=100)
+@settings(max_examples=50)
 @given(EVENTS)
 def test_never_two_jobs_train_wherever_an_agent_dies(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, Any]]

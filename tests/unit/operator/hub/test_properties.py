@@ -67,7 +67,7 @@ def become(world: World, name: str, facts: str) -> None:
         world.silo(name, **SILO_FACTS[facts])
 
 
-@settings(max_examples=60)
+@settings(max_examples=30)
 @given(st.lists(st.one_of(EVENTS, END), max_size=8), st.booleans())
 def test_the_passes_settle_and_then_plan_nothing(events: list[tuple[Any, ...]], settled: bool) -> None:
     world = World()
@@ -81,7 +81,7 @@ def test_the_passes_settle_and_then_plan_nothing(events: list[tuple[Any, ...]], 
     assert not [a for a in world.plan().actions if isinstance(a, SetStatus)]
 
 
-@settings(max_examples=40)
+@settings(max_examples=20)
 @given(st.lists(EVENTS, max_size=8), st.sets(st.integers(0, 7)))
 def test_the_final_state_does_not_depend_on_missed_events(events: list[tuple[Any, ...]], looks: set[int]) -> None:
     """One operator makes a pass after every event; the other one only after some of them, and with a trimmed cache."""

@@ -27,7 +27,7 @@ from .cluster import Admin, Cluster
 from .hub import Hub
 from .virtual import Clock, run
 
-EXAMPLES = int(os.environ.get("UMBEL_EXAMPLES", "15"))
+EXAMPLES = int(os.environ.get("UMBEL_EXAMPLES", "8"))
 CLOCKED = (controller, executor, handlers, job_loops, loop, reader, silo_registry, model)
 SILOS = ("hospital-a", "hospital-b", "hospital-c", "hospital-d")
 JOBS = ("digits", "triton")

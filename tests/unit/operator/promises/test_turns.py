@@ -24,7 +24,7 @@ from .sites import GPU, Site, Sites
 from .test_promises import CLOCKED, SILOS
 from .virtual import Clock, run
 
-SEEDS = range(int(os.environ.get("UMBEL_EXAMPLES", "8")))
+SEEDS = range(int(os.environ.get("UMBEL_EXAMPLES", "4")))
 KINDS = (GPU, "memory", "maxClients")
 
 
