@@ -41,7 +41,9 @@ def cluster_b() -> Iterator[Cluster]:
 def running(name: str) -> Iterator[Cluster]:
     name = f"test-{os.getpid()}-{name}"  # another checkout's tests may run at the same time
     try:
-        yield cluster.up(name, mortal=True)
+        started = cluster.up(name, mortal=True)
+        with started.client.keeping_connections():
+            yield started
     finally:
         cluster.down(name)
 

@@ -12,8 +12,11 @@ from collections.abc import Generator
 from pathlib import Path
 from typing import Any
 
+import preloaded
 import pytest
 from tiers import tier_of
+
+from umbel.runner.forking import servers
 
 # The models of the tests run for less time than XLA would spend on optimizing them.
 os.environ.setdefault("JAX_DISABLE_MOST_OPTIMIZATIONS", "1")
@@ -39,6 +42,23 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     gc.freeze()
     gc.enable()
     session.stash[MODULES] = len(sys.modules)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
+    """Forks the programs that a test of a higher tier starts. They are new Pythons in the first tier, on the clusters,
+    in a test that is marked `new_pythons`, and everywhere with UMBEL_FORK=0."""
+    markers = {marker.name for marker in item.iter_markers()}
+    if tier_of(markers) == "basic" or markers & {"cluster", "new_pythons"} or not servers.wanted():
+        return (yield)
+    more = preloaded.OPERATOR if tier_of(markers) == "system" else preloaded.TABLES
+    torch = (*preloaded.TABLES, *preloaded.TORCH)
+    with preloaded.forking((*preloaded.UMBEL, *(torch if "frameworks" in markers else more))):
+        return (yield)
+
+
+def pytest_unconfigure() -> None:
+    preloaded.end_templates()
 
 
 @pytest.hookimpl(tryfirst=True)

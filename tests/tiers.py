@@ -9,7 +9,8 @@
 A module may import at its top what the markers in its own `pytestmark` need. It is not imported for a lower tier. The
 system tier imports only the modules that name one of its markers.
 
-The tests that are marked `outside_ci` belong to their tier, but are skipped if `CI` is set.
+The tests that are marked `outside_ci` belong to their tier, but are skipped if `UMBEL_TEST_SHORT` is set, as it is by
+`.ci/run`.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         markers = {marker.name for marker in item.iter_markers()}
         if tier_of(markers) == "system" and not names_a_system_marker(item.path):
             raise pytest.UsageError(f"no tier would run {item.nodeid}; write its markers in its own module")
-        if "outside_ci" in markers and os.environ.get("CI"):
+        if "outside_ci" in markers and os.environ.get("UMBEL_TEST_SHORT"):
             item.add_marker(pytest.mark.skip(reason="benchmarks and pretrained models run outside CI"))
         (left_out if _is_left_out(markers, config) else kept).append(item)
     if left_out:

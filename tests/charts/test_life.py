@@ -61,7 +61,7 @@ def last_release(folder: Path) -> Path:
 
 
 @pytest.fixture
-def installed(whole: Installed) -> Iterator[Installed]:
+def installed(whole: Installed) -> Installed:
     """A hub and three silos; what a test has rolled back or removed of them is installed again."""
     version = yaml.safe_load((charts.HUB / "Chart.yaml").read_text())["appVersion"]
     releases = json.loads(whole.helm("list", "--all-namespaces", "--deployed", "--output=json"))
@@ -70,14 +70,12 @@ def installed(whole: Installed) -> Iterator[Installed]:
         whole.install_hub("--reset-values")
     if missing := [silo for silo in SILOS if silo not in current]:
         at_once(whole.install_silo, missing)
-    yield whole
-    if whole.names("crd", "-l", "app.kubernetes.io/part-of=umbel"):
-        whole.kubectl("delete", "fj", "--all", "--wait=true", "--timeout=120s")
+    return whole
 
 
 @pytest.fixture
 def running(installed: Installed) -> Installed:
-    """The same, with a job `long` that has closed a round."""
+    """The same, with a job `long` that has closed a round. The last three tests share it."""
     installed.apply_endless_job("long")
     installed.until(lambda: installed.round("long") >= 2, "a second round")
     return installed
@@ -103,22 +101,6 @@ def test_a_job_goes_on_through_an_upgrade_and_a_rollback(whole: Installed) -> No
     whole.kubectl("delete", "fj", "--all", "--wait=true", "--timeout=120s")
 
 
-def test_the_runbooks_commands_show_something_and_do_no_harm(running: Installed, tmp_path: Path) -> None:
-    """Those that change silos, models or the CA have tests of their own. One deletes the server's pod, and another
-    restarts the operator, so they come last."""
-    runbooks = "".join(page.read_text() for page in sorted((ROOT / "docs/runbooks").iterdir()))
-    found = set(re.findall(r"`(kubectl [^`]+|umbel (?:hub status|model (?:get|logs|ls))[^`]*)`", runbooks))
-    of_the_entrance = f"kubectl -n {SYSTEM} logs -l app.kubernetes.io/name=umbel-entrance --prefix --tail=100"
-    found.remove(of_the_entrance)  # this hub has none
-    terminal = Terminal(tmp_path, running.node.name, {**os.environ, "KUBECONFIG": str(running.node.kubeconfig)})
-    commands = sorted(found, key=lambda command: (" delete " in command or " restart " in command, command))
-    assert commands[-1] == "kubectl delete pod JOB-server-0"
-    for command in commands:
-        assert terminal.run(command.replace("JOB", "long")).strip(), command
-    before = running.round("long")
-    running.until(lambda: running.round("long") > before + 1, "more rounds")
-
-
 def test_a_job_runs_to_complete_and_the_charts_test_themselves(installed: Installed) -> None:
     installed.apply_job("digits", 5)
     ended = installed.until(
@@ -135,6 +117,7 @@ def test_a_job_runs_to_complete_and_the_charts_test_themselves(installed: Instal
     assert "joining: good" in said
     assert "the hub: good" in said
     assert "the policy: good" in said
+    installed.kubectl("delete", "fj", "--all", "--wait=true", "--timeout=120s")
 
 
 def test_a_misconfigured_silo_fails_its_test_and_is_uninstalled(installed: Installed) -> None:
@@ -158,6 +141,22 @@ def test_a_second_hub_is_refused_before_anything_is_made(installed: Installed) -
     with pytest.raises(ClusterError, match=f"has a hub already: release {HUB} in namespace {SYSTEM}"):
         installed.helm("install", "other", charts.HUB, "-n", "elsewhere", "--create-namespace")
     assert not installed.items("deploy", "-n", "elsewhere")
+
+
+def test_the_runbooks_commands_show_something_and_do_no_harm(running: Installed, tmp_path: Path) -> None:
+    """Those that change silos, models or the CA have tests of their own. One deletes the server's pod, and another
+    restarts the operator, so they come last."""
+    runbooks = "".join(page.read_text() for page in sorted((ROOT / "docs/runbooks").iterdir()))
+    found = set(re.findall(r"`(kubectl [^`]+|umbel (?:hub status|model (?:get|logs|ls))[^`]*)`", runbooks))
+    of_the_entrance = f"kubectl -n {SYSTEM} logs -l app.kubernetes.io/name=umbel-entrance --prefix --tail=100"
+    found.remove(of_the_entrance)  # this hub has none
+    terminal = Terminal(tmp_path, running.node.name, {**os.environ, "KUBECONFIG": str(running.node.kubeconfig)})
+    commands = sorted(found, key=lambda command: (" delete " in command or " restart " in command, command))
+    assert commands[-1] == "kubectl delete pod JOB-server-0"
+    for command in commands:
+        assert terminal.run(command.replace("JOB", "long")).strip(), command
+    before = running.round("long")
+    running.until(lambda: running.round("long") > before + 1, "more rounds")
 
 
 def test_uninstalled_with_jobs_kept(running: Installed) -> None:

@@ -39,6 +39,17 @@ def unasked(*images: str) -> Object:
     return {"approval": "Auto", "requireDigest": False, "images": list(images), **everything}
 
 
+def only(*silos: str) -> Object:
+    """Returns the sections for a job with fewer silos than all four. Each silo costs a pod."""
+    entries = [{"name": silo, "dataset": f"digits-{silo[-1]}-of-10"} for silo in silos]
+    return {"silos": entries, "privacy": {"minCohort": len(silos), "allowSmallCohort": True}}
+
+
+def well_behaved(image: str) -> Object:
+    """Returns the section `app` for the client of `TROUBLED` without any trouble."""
+    return {"image": image, "client": "troubled:app"}
+
+
 class Federation:
     """Silos 1 and 2 live in the hub's cluster, 3 and 4 in the other."""
 
@@ -259,10 +270,10 @@ class Job:
 
     def until(self, true: Callable[[Job], Any], what: str, seconds: float = PATIENCE) -> Any:
         end = time.monotonic() + seconds
-        while time.monotonic() < end:
+        while (looked := time.monotonic()) < end:
             if found := true(self):
                 return found
-            time.sleep(0.25)
+            time.sleep(min(1.0, max(0.25, 2 * (time.monotonic() - looked))))  # a look may start kubectl
         raise AssertionError(f"{self.name}: {what}: not within {seconds:.0f} s")
 
     def until_round(self, number: int) -> None:

@@ -123,7 +123,7 @@ class Mixed:
             agent.wait(PATIENCE)
 
     @contextlib.contextmanager
-    def job(self, name: str, members: Sequence[str] = SILOS, app: Object | None = None) -> Iterator[Job]:
+    def job(self, name: str, members: Sequence[str], app: Object | None = None) -> Iterator[Job]:
         """Yields a job that runs until the test ends it. Without ``app``, rounds take six seconds and hardly any
         CPU.
         """

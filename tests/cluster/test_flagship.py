@@ -33,18 +33,6 @@ def silos(federation: Federation, troubled: str) -> Iterator[Mixed]:
         yield joined
 
 
-def test_one_job_to_complete_over_kubernetes_slurm_and_a_bare_machine(silos: Mixed) -> None:
-    centre = silos.silos[CENTRES[0]]
-    with silos.job("flagship") as job:
-        job.until(lambda j: absent(latest(j)) == 0, "all are in a round")
-        job.until_mid_round()
-        with preempted(centre):
-            job.until(lambda j: absent(latest(j)) == 1, "a round without it")
-            its_part_counted(centre, job)  # before the job's history has forgotten that round
-        job.until(lambda j: absent(latest(j)) == 0, "it is back in a round")
-        ended(job, silos, SILOS)
-
-
 def test_the_server_knows_that_a_client_is_queued_at_its_site(silos: Mixed) -> None:
     members = (*CENTRES, DESKTOP)
     with ExitStack() as before_it:
@@ -62,10 +50,16 @@ def test_the_server_knows_that_a_client_is_queued_at_its_site(silos: Mixed) -> N
 
 
 def test_members_and_the_authority_change_in_mid_round(silos: Mixed) -> None:
-    desktop, leaving = silos.silos[DESKTOP], silos.silos[CENTRES[1]]
+    desktop, centre, leaving = (silos.silos[name] for name in (DESKTOP, *CENTRES))
     members = (*SILOS, SECOND)
     with silos.job("changing", members) as job:
         job.until(lambda j: taken_in(latest(j)) == len(members), "all are in a round")
+        job.until_mid_round()
+        with preempted(centre):
+            job.until(lambda j: taken_in(latest(j)) == len(members) - 1, "a round without it")
+            its_part_counted(centre, job, len(members))  # before the job's history has forgotten that round
+        job.until(lambda j: taken_in(latest(j)) == len(members), "it is back in a round")
+
         with suspended(desktop, job):
             job.until(lambda j: taken_in(latest(j)) == len(members) - 1, "a round without it")
         job.until(lambda j: taken_in(latest(j)) == len(members), "it is back in a round")
@@ -187,12 +181,7 @@ def taken_in(entry: Object) -> int:
     return found
 
 
-def absent(entry: Object) -> int:
-    """How many of the job's silos have no part in a round's model."""
-    return len(SILOS) - taken_in(entry)
-
-
-def its_part_counted(silo: Silo, job: Job) -> None:
+def its_part_counted(silo: Silo, job: Job, members: int) -> None:
     """Checks that the server accepted and counted the partial update that the silo sent when told to stop."""
     _, was_told, then = silo.log(job).partition("told to end")
     assert was_told
@@ -201,7 +190,7 @@ def its_part_counted(silo: Silo, job: Job) -> None:
     if told is not None:  # otherwise it was stopped between two rounds and had nothing to send
         entry = job.history(int(told[1]))
         assert entry is not None
-        assert taken_in(entry) == len(SILOS)
+        assert taken_in(entry) == members
         assert entry["members"]["partial"] >= 1
 
 

@@ -16,42 +16,43 @@ pytestmark = pytest.mark.cluster
 KEPT = 20  # rounds in a job's history
 
 
-def test_server_alone_and_at_once_with_the_operator(federation: Federation, troubled: str) -> None:
-    with federation.job("kill-server", **rounds_of_seconds(troubled)) as job:
+def test_one_job_outlives_each_kill(federation: Federation, troubled: str) -> None:
+    with federation.job("killed", **rounds_of_seconds(troubled)) as job:
         job.until_round(1)
         for others in ((), ("operator",)):
             trained_again(job, server_killed(job, *others))
-        end(job)
-
-
-def test_client_pod_and_agent(federation: Federation, troubled: str) -> None:
-    with federation.job("kill-silos", **rounds_of_seconds(troubled)) as job:
-        job.until_round(1)
-        killed = job.client_pod("silo-3")
-        number = job.until_mid_round()
-        federation.other.kubectl("delete", "pod", killed, "-n", "silo-3", "--grace-period=0", "--force")
-        job.until(lambda j: j.client_pod("silo-3") != killed, "another pod")
-        job.until(lambda j: number < with_all(j), "it is back in a round")
-
-        before = [pod["metadata"]["uid"] for pod in job.client_pods("silo-4")]
-        number = job.until_mid_round()
-        federation.kill("silo-4")
-        federation.start_agent("silo-4")
-        job.until_round(number + 2)
-        assert [pod["metadata"]["uid"] for pod in job.client_pods("silo-4")] == before, "its client was found again"
+        for component in ("apiserver", "kubelet"):
+            piece_of_kubernetes_killed(job, component)
+        client_pod_killed(job, "silo-3")
+        agent_killed(job, "silo-4")
         end(job)
         job.until(lambda j: j.model_kept("silo-4"), "its new agent tells how it ended")
 
 
-def test_pieces_of_kubernetes(federation: Federation, troubled: str) -> None:
-    with federation.job("kill-pieces", **rounds_of_seconds(troubled)) as job:
-        job.until_round(1)
-        for component in ("apiserver", "kubelet"):
-            number = job.until_mid_round()
-            federation.hub.kill(component)
-            federation.hub.start(component)
-            job.until_round(number + 1)
-        end(job)
+def piece_of_kubernetes_killed(job: Job, component: str) -> None:
+    number = job.until_mid_round()
+    job.federation.hub.kill(component)
+    job.federation.hub.start(component)
+    job.until_round(number + 1)
+    no_round_is_missing(job)
+
+
+def client_pod_killed(job: Job, silo: str) -> None:
+    killed = job.client_pod(silo)
+    number = job.until_mid_round()
+    job.federation.cluster_of(silo).kubectl("delete", "pod", killed, "-n", silo, "--grace-period=0", "--force")
+    job.until(lambda j: j.client_pod(silo) != killed, "another pod")
+    job.until(lambda j: number < with_all(j), "it is back in a round")
+    no_round_is_missing(job)
+
+
+def agent_killed(job: Job, silo: str) -> None:
+    before = [pod["metadata"]["uid"] for pod in job.client_pods(silo)]
+    number = job.until_mid_round()
+    job.federation.kill(silo)
+    job.federation.start_agent(silo)
+    job.until_round(number + 2)
+    assert [pod["metadata"]["uid"] for pod in job.client_pods(silo)] == before, "its client was found again"
 
 
 def rounds_of_seconds(image: str) -> dict[str, Any]:
@@ -79,6 +80,7 @@ def trained_again(job: Job, number: int) -> None:
     """Checks that killing the server has cost one attempt, but not the round."""
     entry: Object = job.until(lambda j: j.history(number), f"round {number} committed")
     assert entry["attempt"] >= 2
+    no_round_is_missing(job)
 
 
 def with_all(job: Job) -> int:
@@ -94,9 +96,14 @@ def end(job: Job) -> None:
     history_is_whole(job)
 
 
+def no_round_is_missing(job: Job) -> int:
+    """Checks that no committed round is missing or there twice. Returns the last one."""
+    history = job.status["history"]
+    committed = [entry["round"] for entry in history if entry["outcome"] == "Committed"]
+    assert committed == list(range(committed[0] if len(history) == KEPT else 1, committed[-1] + 1))
+    return int(committed[-1])
+
+
 def history_is_whole(job: Job) -> None:
-    """No committed round is missing or there twice."""
-    status = job.status
-    committed = [entry["round"] for entry in status["history"] if entry["outcome"] == "Committed"]
-    first = committed[0] if len(status["history"]) == KEPT else 1
-    assert committed == list(range(first, status["round"]["number"] + 1))
+    """The same, for a job that has ended."""
+    assert no_round_is_missing(job) == job.status["round"]["number"]

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from .federation import Federation, Job
+from .federation import Federation, Job, only, well_behaved
 from .test_trouble import ENDLESS
 
 pytestmark = pytest.mark.cluster
 
 
-def app(image: str) -> dict[str, Any]:
-    return {"image": image, "client": "troubled:app"}
+def test_a_job_is_edited_while_it_runs_and_is_suspended_and_resumed(federation: Federation, troubled: str) -> None:
+    silos = only("silo-1", "silo-4")
+    with federation.job("suspended", app=well_behaved(troubled), rounds={"total": ENDLESS}, **silos) as job:
+        job.until_round(1)
+        before = job.server_pod()
+        job.patch(rounds={"total": 50_000})
+        job.until(lambda j: j.status["round"]["total"] == 50_000, "the new total, in the status")
+        job.until_round(job.status["round"]["number"] + 2)
+        assert job.server_pod()["metadata"]["uid"] == before["metadata"]["uid"], "no pod was started anew for it"
 
-
-def test_suspend_and_resume(federation: Federation, troubled: str) -> None:
-    with federation.job("suspended", app=app(troubled), rounds__total=ENDLESS) as job:
-        job.until_round(2)
         job.patch(suspend=True)
         job.until(lambda j: not j.client_pods("silo-1") and not j.client_pods("silo-4"), "clients scaled to zero")
         job.until(lambda j: j.server_pod() is None, "the server scaled to zero")
@@ -30,26 +31,12 @@ def test_suspend_and_resume(federation: Federation, troubled: str) -> None:
         assert committed[-6:] == list(range(reached, reached + 6)), "what was committed before, stayed"
 
 
-def test_rounds_total_edited_while_it_runs(federation: Federation, troubled: str) -> None:
-    with federation.job("edited", app=app(troubled), rounds__total=ENDLESS) as job:
-        job.until_round(1)
-        before = job.server_pod()
-        job.patch(rounds={"total": 50_000})
-        job.until(lambda j: j.status["round"]["total"] == 50_000, "the new total, in the status")
-        reached = job.status["round"]["number"]
-        job.until_round(reached + 2)
-        assert job.server_pod()["metadata"]["uid"] == before["metadata"]["uid"], "no pod was started anew for it"
-        job.patch(rounds={"total": 1})
-        job.until_complete()
-        assert job.status["round"]["number"] < 50_000, "what was committed already is the end"
-
-
 def test_a_suspended_silo_leaves_the_job_and_comes_back_or_ends_without_the_model(
     federation: Federation, troubled: str
 ) -> None:
     back, away = "silo-3", "silo-4"
     changes = {
-        "app": app(troubled),
+        "app": well_behaved(troubled),
         "rounds": {"total": ENDLESS, "quorum": 2, "gatherSeconds": 5},
         "privacy": {"minCohort": 2, "allowSmallCohort": True},
     }
@@ -64,23 +51,20 @@ def test_a_suspended_silo_leaves_the_job_and_comes_back_or_ends_without_the_mode
             job.until(lambda j: j.ready(back).get("status") == "True" and j.connected() == 3, "it is back")
             job.patch(rounds={"total": 1})
             job.until_complete()
+            assert 2 <= job.status["round"]["number"] < ENDLESS, "what was committed already is the end"
             job.until(lambda j: j.model_kept(back), f"the final model in {back}")
             job.until(lambda j: j.finished(away) == "NoModel", f"{away} says that it has none")
 
 
-def test_time_to_live(federation: Federation) -> None:
-    with federation.job("short-lived", rounds__total=2, ttlSecondsAfterFinished=1) as job:
-        job.until(lambda j: not _there(federation, j), "gone by itself")
-
-
-def test_a_job_that_somebody_else_manages_is_left_alone(federation: Federation) -> None:
+def test_time_to_live_and_a_job_that_somebody_else_manages(federation: Federation, troubled: str) -> None:
+    short = {"app": well_behaved(troubled), "rounds": {"total": 2}, "ttlSecondsAfterFinished": 1, **only("silo-1")}
     with (
-        federation.job("foreign", managedBy="example.org/controller") as job,
-        federation.job("own", rounds__total=2) as own,
+        federation.job("foreign", managedBy="example.org/controller") as foreign,
+        federation.job("short-lived", **short) as job,
     ):
-        own.until_complete()
-        assert not job.status
-        assert not job.get()["metadata"].get("finalizers")
+        job.until(lambda j: not _there(federation, j), "gone by itself")
+        assert not foreign.status
+        assert not foreign.get()["metadata"].get("finalizers")
 
 
 def _there(federation: Federation, job: Job) -> bool:

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from umbel_cluster.processes import until
 
-from .federation import Federation, Job
+from .federation import Federation, Job, only, well_behaved
 
 pytestmark = pytest.mark.cluster
 
@@ -116,7 +116,6 @@ def test_a_store_that_refuses_does_not_fail_the_job(federation: Federation, trou
 
 @contextmanager
 def job(federation: Federation, name: str, image: str) -> Iterator[Job]:
-    app = {"image": image, "client": "troubled:app"}
     model = {"output": {"uri": f"s3://{BUCKET}/{name}.safetensors"}, "credentialsSecret": SECRET}
-    with federation.job(name, app=app, model=model, rounds={"total": 2}) as started:
+    with federation.job(name, app=well_behaved(image), model=model, rounds={"total": 2}, **only("silo-1")) as started:
         yield started

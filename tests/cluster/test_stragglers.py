@@ -25,11 +25,11 @@ GIVEN_UP = 15.0  # seconds that a silo without a session is waited for
 def test_a_client_on_a_tenth_of_a_cpu_is_told_in_time_and_its_part_counts(
     federation: Federation, troubled: str
 ) -> None:
-    """A full update needs four seconds of CPU time, which takes this client forty."""
+    """Its full update needs four seconds of CPU time, which takes this client forty."""
     steps = 200
     silos = [{"name": silo, "dataset": f"digits-{n}-of-10"} for n, silo in enumerate(SILOS, 1)]
-    silos[0] = {**silos[0], "resources": TENTH}
-    app = {"image": troubled, "client": "troubled:app", "config": {"steps": steps, "pause": 0.0, "work": 0.02}}
+    silos[0] = {**silos[0], "resources": TENTH, "config": {"work": 0.02}}
+    app = {"image": troubled, "client": "troubled:app", "config": {"steps": steps, "pause": 0.0}}
     rounds = {"total": ENDLESS, "timeoutSeconds": 30, "graceSeconds": 15, "gatherSeconds": 300}
     with federation.job("throttled", silos=silos, app=app, rounds=rounds, evaluation=NOT_EVALUATED) as job:
         members = job.first_round()["members"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from .federation import GONE_SECONDS, Federation, Job, unasked
+from .federation import GONE_SECONDS, Federation, Job, only, unasked, well_behaved
 
 pytestmark = pytest.mark.cluster
 
@@ -62,7 +62,7 @@ def test_out_of_memory_in_training_and_a_policy_that_refuses(federation: Federat
 
 
 def test_a_server_that_cannot_be_configured_fails_with_its_own_words(federation: Federation) -> None:
-    with federation.job("wrong-client", app__client="client:missing") as job:
+    with federation.job("wrong-client", app__client="client:missing", **only("silo-1")) as job:
         assert job.until_ended() == "Failed"
         failed = job.condition("Failed")
         assert failed["reason"] == "ServerMisconfigured"
@@ -73,8 +73,8 @@ def test_a_server_that_cannot_be_configured_fails_with_its_own_words(federation:
 def test_a_silo_that_is_away_when_the_job_is_deleted_cleans_up_when_it_is_back(
     federation: Federation, troubled: str
 ) -> None:
-    app = {"image": troubled, "client": "troubled:app"}
-    with federation.job("deleted", app=app, rounds={"total": ENDLESS}) as job:
+    silos = only("silo-1", "silo-4")
+    with federation.job("deleted", app=well_behaved(troubled), rounds={"total": ENDLESS}, **silos) as job:
         job.until_round(1)
         federation.kill("silo-4")
         try:

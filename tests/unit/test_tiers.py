@@ -65,10 +65,10 @@ def test_a_test_that_no_tier_would_run_is_refused(tmp_path: Path) -> None:
     assert "no tier would run test_lost.py::test_chart" in run_pytest(tmp_path, "--tier=basic").stderr
 
 
-@pytest.mark.parametrize(("ci", "outcome"), [("", "1 passed"), ("true", "1 skipped")])
-def test_a_benchmark_is_skipped_only_in_ci(ci: str, outcome: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("short", "outcome"), [("", "1 passed"), ("true", "1 skipped")])
+def test_a_benchmark_is_skipped_only_on_request(short: str, outcome: str, tmp_path: Path) -> None:
     (tmp_path / "test_speed.py").write_text("import pytest\n@pytest.mark.outside_ci\ndef test_benchmark(): pass")
-    assert outcome in run_pytest(tmp_path, "--tier=basic", CI=ci).stdout
+    assert outcome in run_pytest(tmp_path, "--tier=basic", CI="true", UMBEL_TEST_SHORT=short).stdout
 
 
 @pytest.mark.parametrize(("ci", "outcome"), [("", pytest.skip.Exception), ("true", pytest.fail.Exception)])

@@ -42,7 +42,7 @@ JOBS = {
 SEEDS = int(os.environ.get("UMBEL_TEST_EXAMPLES") or 40)  # per job
 
 
-@pytest.mark.parametrize("tens", range(SEEDS // 10))
+@pytest.mark.parametrize("tens", range(max(1, SEEDS // 10)))
 @pytest.mark.parametrize("which", JOBS)
 def test_any_mix_of_faults_keeps_the_promises(which: str, tens: int) -> None:
     for seed in range(10 * tens, 10 * tens + 10):

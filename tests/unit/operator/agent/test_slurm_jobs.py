@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from unit.operator.agent.bench import FINAL, SLURM, Crash, Queue
 from unit.operator.agent.silo import client, site_file
@@ -370,7 +370,6 @@ def wanted(queue: Queue) -> list[str]:
     return [job.name for job in queue.active if job.name in names]
 
 
-@settings(max_examples=50)
 @given(EVENTS)
 def test_never_two_jobs_train_wherever_an_agent_dies(
     tmp_path_factory: pytest.TempPathFactory, events: list[tuple[str, Any]]

@@ -9,31 +9,26 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import pytest
 from umbel_cluster.cluster import Cluster
 
-from .federation import ROOT, SILOS, Federation, Object
-from .test_trouble import ENDLESS
-
-pytestmark = pytest.mark.cluster
+from .federation import ROOT, SILOS, Job, Object
 
 WITH_PYTHON = {"pip", "setuptools"}  # a virtual environment brings them
 
 
-def test_connections_are_those_of_the_policies_and_versions_those_of_the_lock_file(federation: Federation) -> None:
-    with federation.job("looked-into", rounds__total=ENDLESS) as job:
-        job.until_round(1)
-        server = job.server_pod()
-        assert server is not None
-        at_hub = pod(federation.hub, server, job.server_processes())
-        silos = [pod(federation.cluster_of(s), job.client_pods(s)[0], job.client_processes(s)) for s in SILOS]
-        for each in (at_hub, *silos):
-            let_through(each)
-        assert 8443 in at_hub.came
-        assert not at_hub.went
-        assert all(silo.went and not silo.came for silo in silos)
-        for each in (at_hub, *silos):
-            locked(each)
+def check_connections_and_versions(job: Job) -> None:
+    """The connections of a running job are those of its policies, and its packages those of the lock file."""
+    federation, server = job.federation, job.server_pod()
+    assert server is not None
+    at_hub = pod(federation.hub, server, job.server_processes())
+    silos = [pod(federation.cluster_of(s), job.client_pods(s)[0], job.client_processes(s)) for s in SILOS]
+    for each in (at_hub, *silos):
+        let_through(each)
+    assert 8443 in at_hub.came
+    assert not at_hub.went
+    assert all(silo.went and not silo.came for silo in silos)
+    for each in (at_hub, *silos):
+        locked(each)
 
 
 @dataclass(frozen=True)
