@@ -107,9 +107,7 @@ nav:
       - hub/silos.md
       - hub/entrance.md
       - hub/monitoring.md
-      - hub/failures.md
       - Go further:
-          - hub/platforms.md
           - hub/devices.md
   - Run a silo:
       - silo/configure-a-silo.md
@@ -136,6 +134,8 @@ nav:
       - reference/simulation.md
       - reference/server.md
       - reference/objects.md
+      - hub/failures.md
+      - hub/platforms.md
       - reference/direct.md
       - reference/slurm.md
       - reference/prometheus.md
