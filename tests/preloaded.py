@@ -116,9 +116,12 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
     if unusual or given["shell"] or given["umask"] >= 0 or not isinstance(given["args"], list | tuple):
         return None
     program, *words = map(os.fsdecode, given["args"])
+    flags = [words.pop(0)] if words[:1] == ["-P"] else []  # which keeps the program's folder off the import path
     if Path(program) == Path(sys.executable).with_name("umbel"):
         words.insert(0, program)
     elif program != sys.executable or not words or (words[0].startswith("-") and words[0] != "-m"):
+        return None
+    if words[0] == __file__:  # a template, which is being started for another request
         return None
     environment = {name: os.fsdecode(value) for name, value in (given["env"] or os.environ).items()}
     for name, value in environment.items():
@@ -126,6 +129,7 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
         if name.startswith(READ_AT_START) and name not in FREE and value not in usual:
             return None
     return {
+        "flags": flags,
         "words": words,
         "environment": environment,
         "directory": os.path.abspath(given["cwd"] or "."),
@@ -206,7 +210,8 @@ def _become_a_program(requests: socket.socket, set_by_imports: Mapping[str, str]
         if request["session"]:
             os.setsid()
         own = os.getcwd() if words[0] == "-m" else os.path.dirname(os.path.realpath(words[0]))
-        path = [own, *(os.path.abspath(folder) for folder in os.environ.get("PYTHONPATH", "").split(":") if folder)]
+        path = [] if request["flags"] else [own]
+        path += [os.path.abspath(folder) for folder in os.environ.get("PYTHONPATH", "").split(":") if folder]
         serves = not any(map(_hides_a_module, path))
         if serves and Path(words[words[0] == "-m"]).name in STARTING_OTHERS and STARTING_COMMANDS & {*words[:3]}:
             ours, theirs = socket.socketpair()
@@ -218,7 +223,7 @@ def _become_a_program(requests: socket.socket, set_by_imports: Mapping[str, str]
             with ours, theirs:  # beyond the numbers that the program's own descriptors are to have
                 template = socket.socket(fileno=fcntl.fcntl(ours, fcntl.F_DUPFD_CLOEXEC, max(numbers) + 1))
             _route(lambda: template)
-        sys.orig_argv = [sys.executable, *words]
+        sys.orig_argv = [sys.executable, *request["flags"], *words]
         renewal._show_command_line(sys.orig_argv)
         connection.sendall(json.dumps([os.getpid(), serves]).encode() + b"\n")
     if not serves:

@@ -45,7 +45,7 @@ def found(folder: Path, *words: str, **variables: str) -> dict[str, Any]:
     return dict(json.loads(done.stdout))
 
 
-@pytest.mark.parametrize("words", [("-m", "program", "a b"), ("program.py", "--flag")])
+@pytest.mark.parametrize("words", [("-m", "program", "a b"), ("program.py", "--flag"), ("-P", "program.py")])
 def test_a_fork_finds_what_a_new_python_finds(words: tuple[str, ...], tmp_path: Path) -> None:
     variables = {"PYTHONPATH": str(tmp_path / "more"), "OWN": "1"}
     new = found(tmp_path, *words, **variables)
