@@ -1,8 +1,9 @@
 """The one pair of clusters that all tests on real nodes share.
 
-Each cluster starts when the first test needs it, and is removed when pytest ends. A cluster can hold only one hub. So
-the tests of the charts come first: they borrow a cluster, install into it, and give it back empty. Then the hub of
-`tests/cluster` is installed, and stays.
+Each cluster starts when the first test needs it, and is removed when pytest ends. Even an idle one takes a tenth of a
+processor, so the tests that need neither come first, and then those that need only one. A cluster can hold only one
+hub. So the tests of the charts borrow a cluster, install into it, and give it back empty. The hub of `tests/cluster` is
+installed last, and stays.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ KINDS = "ns,crd,clusterrole,clusterrolebinding,sts,pod,svc,cm,secret,sa,role,rol
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    items.sort(key=lambda item: "federation" in item.fixturenames)
+    items.sort(key=lambda item: [name in item.fixturenames for name in ("federation", "cluster_b", "cluster_a")])
 
 
 @pytest.fixture(scope="session")

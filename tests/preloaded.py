@@ -1,4 +1,4 @@
-"""Starts the Python programs of the higher tiers as forks of a process that has done their imports.
+"""Starts the Python programs of the tests as forks of a process that has done their imports.
 
 The tests start thousands of programs, and most of these spend longer on imports than on their work. So inside
 `forking`, `subprocess.Popen` asks a template for `umbel …`, `python -m …` and `python FILE …`. The template forks
@@ -37,6 +37,7 @@ from umbel.common.imports import without_collection, without_rest_of
 from umbel.runner import variables
 from umbel.runner.forking import renewal, servers
 from umbel.wire import orphans
+from umbel.wire.child import FIXED_HASHES
 from umbel_operator.commands import KUBERNETES
 
 UMBEL = (
@@ -53,7 +54,7 @@ PIPE_ENDS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite"
 PR_GET_CHILD_SUBREAPER = 37
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "SSL_", "TORCH_", "OMP_", "OPENBLAS_", "MKL_")
 # A template has these settings, and serves the programs that have the same or none.
-SETTINGS = {**dict.fromkeys(variables.ONE_THREAD, "1"), "PYTHONUNBUFFERED": "1"}
+SETTINGS = {**dict.fromkeys(variables.ONE_THREAD, "1"), "PYTHONUNBUFFERED": "1", **FIXED_HASHES}
 FREE = ("PYTHONPATH", "PYTHONBREAKPOINT")  # a fork heeds these itself
 OUTSIDE = dict(os.environ)
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)  # sent to whole groups, but not meant for a template
@@ -121,9 +122,10 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
         words.insert(0, program)
     elif program != sys.executable or not words or (words[0].startswith("-") and words[0] != "-m"):
         return None
-    if words[0] == __file__:  # a template, which is being started for another request
+    if words[0] == __file__ or words[:2] == ["-m", "umbel_cluster"]:  # a template itself, or a cluster's supervisor
         return None
-    environment = {name: os.fsdecode(value) for name, value in (given["env"] or os.environ).items()}
+    inherited = os.environ if given["env"] is None else given["env"]
+    environment = {name: os.fsdecode(value) for name, value in inherited.items()}
     for name, value in environment.items():
         usual = (OUTSIDE.get(name), SETTINGS.get(name), os.devnull)  # the last one only saves reading a file
         if name.startswith(READ_AT_START) and name not in FREE and value not in usual:

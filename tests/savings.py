@@ -16,14 +16,13 @@ import preloaded
 import pytest
 from tiers import tier_of
 
-from umbel.runner.forking import servers
-
 # The models of the tests run for less time than XLA would spend on optimizing them.
 os.environ.setdefault("JAX_DISABLE_MOST_OPTIMIZATIONS", "1")
 
 # Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
 gc.disable()
 
+FORKING_IN_THE_FIRST_TIER = ("tests/unit/simulation/", "tests/wire/")
 MODULES = pytest.StashKey[int]()  # how many were imported at the last `gc.freeze`
 _numbers = itertools.count()
 
@@ -46,10 +45,11 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
-    """Forks the programs that a test of a higher tier starts. They are new Pythons in the first tier, on the clusters,
-    in a test that is marked `new_pythons`, and everywhere with UMBEL_FORK=0."""
+    """On Linux, forks the programs that a test starts. They are new Pythons in most of the first tier, and in a test
+    that is marked `new_pythons`."""
     markers = {marker.name for marker in item.iter_markers()}
-    if tier_of(markers) == "basic" or markers & {"cluster", "new_pythons"} or not servers.wanted():
+    forks = tier_of(markers) != "basic" or item.nodeid.startswith(FORKING_IN_THE_FIRST_TIER)
+    if not forks or "new_pythons" in markers or sys.platform != "linux":
         return (yield)
     more = preloaded.OPERATOR if tier_of(markers) == "system" else preloaded.TABLES
     torch = (*preloaded.TABLES, *preloaded.TORCH)

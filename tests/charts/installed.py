@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from cluster.federation import TROUBLED
+from cluster.federation import TROUBLED, well_behaved
 from umbel_cluster import charts, images
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.rest import UMBEL as UMBEL_API
@@ -22,10 +22,8 @@ UMBEL = ROOT / ".venv/bin/umbel"
 HUB, SYSTEM = "umbel", "umbel-system"
 SILOS = ("silo-1", "silo-2", "silo-3")
 IMAGE = "registry.local/umbel-digits:dev"
-SLOW = {"image": images.reference(TROUBLED), "client": "troubled:app"}  # needs next to no CPU time
 ENDLESS = 100_000  # rounds
 PATIENCE = 240.0
-LOOK_SECONDS = 0.5
 
 Object = dict[str, Any]
 
@@ -114,7 +112,8 @@ class Installed:
         """It goes on, at a round a second, until it is deleted or told to end."""
         manifest = yaml.safe_load((ROOT / "examples/digits/job.yaml").read_text())
         manifest["metadata"]["name"] = name
-        manifest["spec"].update(app=SLOW, rounds={"total": ENDLESS, "timeoutSeconds": 60})
+        app = well_behaved(images.reference(TROUBLED))
+        manifest["spec"].update(app=app, rounds={"total": ENDLESS, "timeoutSeconds": 60})
         self._apply(manifest, server)
 
     def _apply(self, manifest: Object, server: Object) -> None:
@@ -137,10 +136,10 @@ class Installed:
 
     def until(self, true: Callable[[], Any], what: str) -> Any:
         end = time.monotonic() + PATIENCE
-        while time.monotonic() < end:
+        while (looked := time.monotonic()) < end:
             if found := true():
                 return found
-            time.sleep(LOOK_SECONDS)
+            time.sleep(min(2.0, max(0.5, 5 * (time.monotonic() - looked))))  # a look may start kubectl
         raise AssertionError(f"{what}: not within {PATIENCE:.0f} s\n{self.story()}")
 
     def story(self) -> str:

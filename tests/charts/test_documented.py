@@ -1,7 +1,8 @@
-"""The cluster of CONTRIBUTING.md, word for word."""
+"""The cluster of CONTRIBUTING.md, and on it the first example of docs/install.md, word for word."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,10 +24,14 @@ def terminal(cluster_a: Cluster, tmp_path: Path) -> Iterator[Terminal]:
         yield Terminal(tmp_path, cluster_a.name)
 
 
-def test_the_commands_install_a_hub(terminal: Terminal) -> None:
+def test_the_commands_install_a_hub_and_a_silo(terminal: Terminal) -> None:
     (block,) = [
         found[2] for found in FENCE.finditer((ROOT / "CONTRIBUTING.md").read_text()) if "make cluster" in found[2]
     ]
     for command in root_commands(block):
         terminal.run(command)
     assert "1/1" in terminal.run("kubectl get deployment umbel-operator -n umbel-system")
+
+    example = next(FENCE.finditer((ROOT / "docs/install.md").read_text("utf-8")))[2]
+    terminal.environment["REGISTRY"] = "registry.local"  # where the images on the node seem to come from
+    assert "silo.umbel.dev/trial condition met" in terminal.run(re.sub(r"(?m)^\$ ", "", example))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -13,6 +14,7 @@ from .text import ROOT, tracked
 
 PATIENCE = 900.0  # seconds for one command
 SCRIPTS = Path(sys.executable).parent
+PLAIN_CALL = re.compile(r"\.venv/bin/umbel((?: +(?:[\w./,=-]+|'[^']*'))+)")
 OUTER = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL")  # set by a make that runs the tests; a make in here must not see them
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if name not in OUTER},
@@ -32,9 +34,10 @@ def working_copy(folder: Path) -> Path:
 
 
 def shell(command: str, folder: Path) -> str:
-    """What a command printed; it has to end with 0."""
+    """What a command printed; it has to end with 0. A plain call of `umbel` needs no shell, and so can be forked."""
+    plain = PLAIN_CALL.fullmatch(command)
     ended = subprocess.run(
-        ["bash", "-euo", "pipefail", "-c", command],
+        [SCRIPTS / "umbel", *shlex.split(plain[1])] if plain else ["bash", "-euo", "pipefail", "-c", command],
         cwd=folder,
         env=ENVIRONMENT,
         stdin=subprocess.DEVNULL,

@@ -27,11 +27,12 @@ Simulate = Callable[[Mapping[str, Any]], Any]  # runs a manifest, and returns it
 
 
 def wait_for(condition: Callable[[], T | None], what: str, patience: float = PATIENCE) -> T:
-    """Poll until ``condition`` gives something true, and return that."""
-    end = time.monotonic() + patience
+    """Poll until ``condition`` gives something true, and return that. A long wait polls less often."""
+    began = time.monotonic()
     while not (found := condition()):
-        assert time.monotonic() < end, f"waited {patience:g} s for {what}"
-        time.sleep(0.02)
+        waited = time.monotonic() - began
+        assert waited < patience, f"waited {patience:g} s for {what}"
+        time.sleep(min(0.02 + waited / 10, 0.25))
     return found
 
 

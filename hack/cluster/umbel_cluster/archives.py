@@ -7,6 +7,7 @@ import io
 import json
 import platform
 import tarfile
+from collections.abc import Iterable
 from pathlib import Path
 from typing import IO, Any
 
@@ -54,6 +55,15 @@ def pack(path: Path, reference: str, folder: Path) -> Path:
             archive.add(folder / digest.partition(":")[2], _blob(digest))
     unfinished.rename(path)
     return path
+
+
+def copy_without(path: Path, target: Path, digests: Iterable[str]) -> None:
+    """Copies the archive, but for the blobs with these digests."""
+    left_out = set(map(_blob, digests))
+    with tarfile.open(path) as archive, tarfile.TarFile(target, "w", copybufsize=2**20) as copy:
+        for member in archive:
+            if member.name not in left_out:
+                copy.addfile(member, archive.extractfile(member))
 
 
 def named(path: Path) -> tuple[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -151,14 +152,21 @@ def ctr(layout: Layout, *args: str) -> list[str]:
 
 
 def import_image(layout: Layout, archive: Path) -> None:
-    """Makes the image known by its name and by its digest. An image that the node has is not read again."""
+    """Makes the image known by its name and by its digest. Layers that the node has are not read again."""
     name, by_digest = archives.named(archive)
     if succeeds(ctr(layout, "images", "tag", "--force", by_digest, name)):
         return
-    for command in ("import", str(archive)), ("tag", "--force", name, by_digest):
-        done = subprocess.run(ctr(layout, "images", *command), capture_output=True, text=True)
+
+    def run(*command: str) -> str:
+        done = subprocess.run(ctr(layout, *command), capture_output=True, text=True)
         if done.returncode:
             raise ClusterError(f"{archive} cannot be imported: {done.stderr.strip()}")
+        return done.stdout
+
+    with tempfile.NamedTemporaryFile(dir=layout.folder) as rest:
+        archives.copy_without(archive, Path(rest.name), run("content", "list", "--quiet").split())
+        run("images", "import", rest.name)
+    run("images", "tag", "--force", name, by_digest)
 
 
 def stored(reference: str, program: Path, *arguments: str) -> Path:

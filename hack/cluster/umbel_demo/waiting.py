@@ -11,7 +11,7 @@ from .ownership import NAMESPACES
 from .target import Kubernetes, Object
 
 PATIENCE = 600.0  # seconds for each step, which may include the pull of an image
-LOOK_SECONDS = 1.0
+LOOK_SECONDS = 2.0  # each look starts kubectl
 PODS_SECONDS = 10.0  # how often the pods are looked at
 PULL_SECONDS = 30.0  # how long pulls may fail, since a kubelet's next try often works
 
