@@ -4,7 +4,7 @@ The tests start thousands of programs, and most of these spend longer on imports
 `forking`, `subprocess.Popen` asks a template for `umbel …`, `python -m …` and `python FILE …`. The template forks
 twice, and the asking process inherits the orphan. That is then its child like any other, with the arguments, streams,
 environment and folder that were asked for. A fork of `umbel run`, `server` or `client` has a template too, for the
-programs that it starts.
+programs that it starts. So has a process that starts a user's script, if the template has imported `SCRIPTS`.
 
 A program starts as a new Python if its environment or its import path would change what the imports do.
 `tests/savings.py` decides which tests fork at all.
@@ -20,6 +20,7 @@ import importlib
 import inspect
 import json
 import os
+import re
 import runpy
 import signal
 import socket
@@ -47,20 +48,23 @@ UMBEL = (
 OPERATOR = tuple(f"umbel_operator.{name}" for name in ("cli.hub", "cli.at_silo.agent", "hub.main", "hub.entrance.main"))
 TABLES = ("pandas", "sklearn.datasets", "sklearn.linear_model", "sklearn.metrics", "sklearn.pipeline")
 TORCH = ("torch", "torch._dynamo")
+SCRIPTS = "umbel.client.scripts.process"
 
 TITLE = "umbel.runner.forking"  # in the command line of a template, so that tests take it for a fork server
 STARTING_OTHERS, STARTING_COMMANDS = ("umbel", "launcher.py"), {"run", "server", "client"}
+STARTING_SCRIPTS = ("umbel.client.usercode", "umbel.client.initial")
 PIPE_ENDS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")  # as Popen names them
 PR_GET_CHILD_SUBREAPER = 37
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "SSL_", "TORCH_", "OMP_", "OPENBLAS_", "MKL_")
 # A template has these settings, and serves the programs that have the same or none.
 SETTINGS = {**dict.fromkeys(variables.ONE_THREAD, "1"), "PYTHONUNBUFFERED": "1", **FIXED_HASHES}
 FREE = ("PYTHONPATH", "PYTHONBREAKPOINT")  # a fork heeds these itself
-OUTSIDE = dict(os.environ)
+OUTSIDE, PATH = dict(os.environ), list(sys.path)
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)  # sent to whole groups, but not meant for a template
 
 _execute_child = subprocess.Popen._execute_child  # type: ignore[attr-defined]
 _templates: dict[Sequence[str], tuple[socket.socket, subprocess.Popen[bytes]]] = {}
+MODULES: list[str] = []  # in a template, those that it was told to import
 _asking = threading.Lock()
 
 
@@ -116,7 +120,11 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
     unusual = any(given[name] is not None for name in ("executable", "preexec_fn", "uid", "gid", "gids"))
     if unusual or given["shell"] or given["umask"] >= 0 or not isinstance(given["args"], list | tuple):
         return None
-    program, *words = map(os.fsdecode, given["args"])
+    words = [os.fsdecode(word) for word in given["args"]]
+    network = words[1].removeprefix("--net=") if _is_wrapped(words, r"nsenter --net=\S+", 2) else None
+    words = words[3:] if network else words
+    mortal = _is_wrapped(words, "setpriv --pdeathsig KILL", 3)
+    program, *words = words[4:] if mortal else words
     flags = [words.pop(0)] if words[:1] == ["-P"] else []  # which keeps the program's folder off the import path
     if Path(program) == Path(sys.executable).with_name("umbel"):
         words.insert(0, program)
@@ -138,7 +146,13 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
         "numbers": [0, 1, 2, *given["pass_fds"]],
         "group": os.getpgrp() if given["process_group"] < 0 else given["process_group"],
         "session": given["start_new_session"],
+        "network": network,
+        "mortal": mortal,
     }
+
+
+def _is_wrapped(words: Sequence[str], wrapper: str, length: int) -> bool:
+    return bool(re.fullmatch(rf"\S*/{wrapper} --", " ".join(words[: length + 1])))
 
 
 def _fork(template: Any, request: Mapping[str, Any], given: Mapping[str, Any]) -> int:
@@ -200,6 +214,30 @@ def _hides_a_module(folder: str) -> bool:
     return any(spec and (spec.loader or getattr(sys.modules[spec.name], "__file__", "") is None) for spec in specs)
 
 
+def _end_with_the_parent() -> None:
+    ctypes.CDLL(None).prctl(lifeline.PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+
+
+def _starts_scripts(module: str) -> bool:
+    return module in STARTING_SCRIPTS and SCRIPTS in MODULES
+
+
+def _own_template(set_by_imports: Mapping[str, str], numbers: Sequence[int] = (2,)) -> list[str] | None:
+    """Makes a template for this process, which is to get descriptors with these numbers. Returns None, and in the
+    template's forks what `_become_a_program` returns."""
+    ours, theirs = socket.socketpair()
+    if not os.fork():
+        ours.close()
+        os.closerange(3, theirs.fileno())
+        os.closerange(theirs.fileno() + 1, 1024)
+        _end_with_the_parent()
+        return _become_a_program(theirs, set_by_imports)
+    with ours, theirs:
+        template = socket.socket(fileno=fcntl.fcntl(ours, fcntl.F_DUPFD_CLOEXEC, max(numbers) + 1))
+    _route(lambda: template)
+    return None
+
+
 def _become_a_program(requests: socket.socket, set_by_imports: Mapping[str, str]) -> list[str]:
     """Returns only in a fork that is ready to run, with the words after `python`."""
     first, *passed = _serve(requests)
@@ -211,26 +249,26 @@ def _become_a_program(requests: socket.socket, set_by_imports: Mapping[str, str]
         renewal.renew(renewal.ForkRequest(TITLE, [], *place), set_by_imports)
         if request["session"]:
             os.setsid()
+        if request["mortal"]:
+            _end_with_the_parent()
+        if request["network"]:
+            with open(request["network"]) as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
         own = os.getcwd() if words[0] == "-m" else os.path.dirname(os.path.realpath(words[0]))
         path = [] if request["flags"] else [own]
         path += [os.path.abspath(folder) for folder in os.environ.get("PYTHONPATH", "").split(":") if folder]
         serves = not any(map(_hides_a_module, path))
-        if serves and Path(words[words[0] == "-m"]).name in STARTING_OTHERS and STARTING_COMMANDS & {*words[:3]}:
-            ours, theirs = socket.socketpair()
-            if not os.fork():
-                for descriptor in (connection.detach(), ours.detach(), *passed):
-                    os.close(descriptor)
-                ctypes.CDLL(None).prctl(lifeline.PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-                return _become_a_program(theirs, set_by_imports)
-            with ours, theirs:  # beyond the numbers that the program's own descriptors are to have
-                template = socket.socket(fileno=fcntl.fcntl(ours, fcntl.F_DUPFD_CLOEXEC, max(numbers) + 1))
-            _route(lambda: template)
+        name = Path(words[words[0] == "-m"]).name
+        starts_others = name in STARTING_OTHERS and STARTING_COMMANDS & {*words[:3]}
+        if serves and (starts_others or _starts_scripts(name)) and (other := _own_template(set_by_imports, numbers)):
+            connection.detach()  # the template has closed it
+            return other
         sys.orig_argv = [sys.executable, *request["flags"], *words]
         renewal._show_command_line(sys.orig_argv)
         connection.sendall(json.dumps([os.getpid(), serves]).encode() + b"\n")
     if not serves:
         os._exit(0)
-    sys.path[:0] = path
+    sys.path[:] = [*path, *PATH]
     renewal.place(passed, numbers)
     renewal.reopen_streams()
     return list(words)
@@ -251,16 +289,27 @@ def main() -> None:
     without_rest_of(*KUBERNETES)
     with without_collection():
         for name in sys.argv[1].split(","):
-            importlib.import_module(name)
-    words = _become_a_program(requests, dict(os.environ.items() - OUTSIDE.items()))
+            MODULES.append(importlib.import_module(name).__name__)
+    set_by_imports, run_module = dict(os.environ.items() - OUTSIDE.items()), runpy.run_module
+
+    def run(words: list[str]) -> None:
+        sys.argv = words[words[0] == "-m" :]
+        if words[0] == "-m":
+            run_module(words[1], run_name="__main__", alter_sys=True)
+        else:
+            runpy.run_path(words[0], run_name="__main__")
+
+    def run_in_a_fork_server(module: str, **_: Any) -> None:
+        other = _own_template(set_by_imports) if _starts_scripts(module) else None
+        runpy.run_module = run_module
+        run(other or ["-m", module, *sys.argv[1:]])
+
+    words = _become_a_program(requests, set_by_imports)
+    if words[:2] == ["-m", TITLE]:
+        runpy.run_module = run_in_a_fork_server
     warnings.filterwarnings("ignore", "'.*' found in sys.modules", RuntimeWarning)  # the module that is to run
     try:
-        if words[0] == "-m":
-            sys.argv = words[1:]
-            runpy.run_module(words[1], run_name="__main__", alter_sys=True)
-        else:
-            sys.argv = words
-            runpy.run_path(words[0], run_name="__main__")
+        run(words)
         codes.append(0)
     except SystemExit as end:
         if isinstance(end.code, int | None):

@@ -23,6 +23,7 @@ os.environ.setdefault("JAX_DISABLE_MOST_OPTIMIZATIONS", "1")
 gc.disable()
 
 FORKING_IN_THE_FIRST_TIER = ("tests/unit/simulation/", "tests/wire/")
+WITH_SCRIPTS = ("tests/script/", "tests/reference/test_script.py")
 MODULES = pytest.StashKey[int]()  # how many were imported at the last `gc.freeze`
 _numbers = itertools.count()
 
@@ -53,7 +54,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
         return (yield)
     more = preloaded.OPERATOR if tier_of(markers) == "system" else preloaded.TABLES
     torch = (*preloaded.TABLES, *preloaded.TORCH)
-    with preloaded.forking((*preloaded.UMBEL, *(torch if "frameworks" in markers else more))):
+    scripts = [preloaded.SCRIPTS] if "frameworks" in markers or item.nodeid.startswith(WITH_SCRIPTS) else []
+    with preloaded.forking((*preloaded.UMBEL, *(torch if "frameworks" in markers else more), *scripts)):
         return (yield)
 
 

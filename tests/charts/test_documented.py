@@ -30,8 +30,7 @@ def test_the_commands_install_a_hub_and_a_silo(terminal: Terminal) -> None:
     ]
     for command in root_commands(block):
         terminal.run(command)
-    assert "1/1" in terminal.run("kubectl get deployment umbel-operator -n umbel-system")
-
     example = next(FENCE.finditer((ROOT / "docs/install.md").read_text("utf-8")))[2]
-    terminal.environment["REGISTRY"] = "registry.local"  # where the images on the node seem to come from
+    terminal.environment["REGISTRY"] = "registry.local"
     assert "silo.umbel.dev/trial condition met" in terminal.run(re.sub(r"(?m)^\$ ", "", example))
+    assert "1/1" in terminal.run("kubectl get deployment umbel-operator -n umbel-system")
