@@ -38,6 +38,11 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, A
         return (yield)
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Tests of Slurm mostly wait. They come first, while the other workers have tests that use the processors."""
+    items.sort(key=lambda item: not item.get_closest_marker("slurm") or bool(item.get_closest_marker("cluster")))
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     gc.freeze()
     gc.enable()
