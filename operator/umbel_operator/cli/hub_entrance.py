@@ -12,14 +12,14 @@ from umbel.errors import CliError
 from umbel_operator import logs
 from umbel_operator.access import AccessError
 from umbel_operator.cli.chart_version import CHART_VERSION
+from umbel_operator.cli.options import CONTEXT, KUBECONFIG_OR_POD
 from umbel_operator.kube import Kube
 from umbel_operator.stopping import until_stopped
 
 
 @click.command("entrance")
-@click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
-)
+@KUBECONFIG_OR_POD
+@CONTEXT
 @click.option("--listen", default="0.0.0.0:8443", show_default=True, help="Address for the silos' WebSockets.")
 @click.option("--http", default="0.0.0.0:8080", show_default=True, help="Address of /healthz, /readyz and /metrics.")
 @click.option("--join", required=True, metavar="HOST:PORT", help="Where it reaches the operator's --entrance-join.")
@@ -38,7 +38,7 @@ from umbel_operator.stopping import until_stopped
 )
 @CHART_VERSION
 def entrance_command(
-    kubeconfig: Path | None, listen: str, http: str, join: str, tls: Path | None, proxies: int
+    kubeconfig: Path | None, context: str | None, listen: str, http: str, join: str, tls: Path | None, proxies: int
 ) -> None:
     """Run the entrance, through which silos reach the join service, the API server and their jobs' servers."""
     from umbel_operator.hub.entrance.main import EntranceSettings, serve
@@ -46,7 +46,7 @@ def entrance_command(
     addresses = host_and_port("--listen", listen), host_and_port("--http", http), host_and_port("--join", join)
     logs.set_up()
     try:
-        kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
+        kube = Kube.given_or_in_cluster(kubeconfig, context)
         asyncio.run(until_stopped(serve(kube, EntranceSettings(*addresses, tls, proxies))))
     except AccessError as error:
         raise CliError(str(error)) from None

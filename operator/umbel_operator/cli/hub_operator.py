@@ -18,6 +18,7 @@ from umbel.common.imports import without_collection
 from umbel.errors import CliError
 from umbel_operator.cli import hub_traces_option
 from umbel_operator.cli.chart_version import CHART_VERSION
+from umbel_operator.cli.options import CONTEXT, KUBECONFIG_OR_POD
 
 if TYPE_CHECKING:
     from umbel_operator.hub.settings import HubSettings, JoinSettings
@@ -32,9 +33,8 @@ def hub() -> None:
 
 
 @hub.command("run")
-@click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
-)
+@KUBECONFIG_OR_POD
+@CONTEXT
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
 @click.option(
     "--trust-domain", default="umbel.local", show_default=True, help="The domain in every certificate's SPIFFE id."
@@ -65,6 +65,7 @@ def hub() -> None:
 @CHART_VERSION
 def run_command(
     kubeconfig: Path | None,
+    context: str | None,
     namespace: str,
     trust_domain: str,
     http: str,
@@ -95,7 +96,7 @@ def run_command(
         entrance=_entrance(entrance),
     )
     try:
-        kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
+        kube = Kube.given_or_in_cluster(kubeconfig, context)
     except AccessError as error:
         raise CliError(str(error)) from None
     host, port = host_and_port("--http", http)
@@ -142,9 +143,8 @@ def _joining(join: str, url: str, api_url: str, api_ca: str, inner: str) -> Join
 
 
 @hub.command("uninstall")
-@click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
-)
+@KUBECONFIG_OR_POD
+@CONTEXT
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
 @click.option("--deployment", default="umbel-operator", show_default=True, help="The operator's Deployment.")
 @click.option("--keep", is_flag=True, help="Keep jobs and silos for a hub that is installed later; stop the servers.")
@@ -152,7 +152,14 @@ def _joining(join: str, url: str, api_url: str, api_ca: str, inner: str) -> Join
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
 @click.option("--yes", is_flag=True, help="Do not ask before deleting.")
 def uninstall_command(
-    kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float, release: str, yes: bool
+    kubeconfig: Path | None,
+    context: str | None,
+    namespace: str,
+    deployment: str,
+    keep: bool,
+    timeout: float,
+    release: str,
+    yes: bool,
 ) -> None:
     """Prepare the hub for removal, so that no object is left waiting for the operator.
 
@@ -165,11 +172,11 @@ def uninstall_command(
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.hub.uninstall import Uninstall, what_is_lost
 
-    if release and (reason := _with_hub(kubeconfig, lambda kube: reason_to_stay(kube, namespace, release))):
+    if release and (reason := _with_hub(kubeconfig, context, lambda kube: reason_to_stay(kube, namespace, release))):
         click.echo(reason)
         return
     if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
-        click.echo(_with_hub(kubeconfig, what_is_lost), err=True)
+        click.echo(_with_hub(kubeconfig, context, what_is_lost), err=True)
         if not click.confirm("Delete them?", err=True):
             raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
 
@@ -177,15 +184,14 @@ def uninstall_command(
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
         await (steps.keeping() if keep else steps.removing())
 
-    _with_hub(kubeconfig, work)
+    _with_hub(kubeconfig, context, work)
 
 
 @hub.command("check")
-@click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
-)
+@KUBECONFIG_OR_POD
+@CONTEXT
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
-def check_command(kubeconfig: Path | None, namespace: str) -> int:
+def check_command(kubeconfig: Path | None, context: str | None, namespace: str) -> int:
     """Check that the hub serves Umbel's resource types, that they accept and refuse the right objects, and that the
     operator is alive."""
     from umbel_operator.hub.check import check
@@ -197,16 +203,16 @@ def check_command(kubeconfig: Path | None, namespace: str) -> int:
             good = good and not fault
         return good
 
-    return 0 if _with_hub(kubeconfig, work) else 1
+    return 0 if _with_hub(kubeconfig, context, work) else 1
 
 
-def _with_hub(kubeconfig: Path | None, work: Callable[[Kube], Awaitable[Result]]) -> Result:
+def _with_hub(kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]]) -> Result:
     """Runs ``work`` with a connection to the hub. Raises CliError for errors of the API server or the kubeconfig."""
     from umbel_operator.access import AccessError
     from umbel_operator.kube import ApiError, Kube
 
     async def run() -> Result:
-        kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
+        kube = Kube.given_or_in_cluster(kubeconfig, context)
         try:
             return await work(kube)
         finally:

@@ -18,6 +18,11 @@ Result = TypeVar("Result")
 KUBECONFIG = click.option(
     "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the one that kubectl uses."
 )
+KUBECONFIG_OR_POD = click.option(
+    "--kubeconfig",
+    type=click.Path(path_type=Path),
+    help="Kubeconfig for the hub. Default: the pod's service account; with --context, the one that kubectl uses.",
+)
 CONTEXT = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
 
 
