@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import os
 import statistics
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
@@ -42,12 +43,12 @@ ONE, TWO, DASK = "5 ms, one process", "5 ms, two processes", "5 ms, Dask"
 BARE_ONE, BARE_TWO = "5 ms, one bare process", "5 ms, two bare processes"
 
 
-def simulator(work: tuple[int, int], machines: Machines) -> Simulator:
+def simulator(work: tuple[int, int], folder: str, machines: Machines) -> Simulator:
     rounds = {"total": 100_000, "overSelection": 1}
     config = {"size": work[0], "steps": work[1]}
     job = Job("busy:app", rounds=rounds, config=config, evaluation={"everyRounds": 0}).manifest
     plan = prepare(job, {}, {"population": 100_000, "cohort": COHORT, "dataset": "part-{client}"})
-    made = create_simulator(load_client("busy:app", [str(HERE)]), plan, Path("."), print, machines)
+    made = create_simulator(load_client("busy:app", [str(HERE)]), plan, Path(folder), print, machines)
     assert isinstance(made, Simulator)
     return made
 
@@ -87,14 +88,15 @@ def main() -> None:
     source = str(HERE)
     local = {"n_workers": 2, "threads_per_worker": 1, "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
     with (
+        tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder,
         distributed.LocalCluster(**local, silence_logs=40) as cluster,
         ProcessPoolExecutor(2, get_context("spawn")) as processes,
     ):
         simulators = {
-            ENGINE: simulator(SHORT, Machines(source=source)),
-            ONE: simulator(LONG, Machines(source=source)),
-            TWO: simulator(LONG, Machines(2, source=source)),
-            DASK: simulator(LONG, Machines(dask=cluster.scheduler_address, source=source)),
+            ENGINE: simulator(SHORT, folder, Machines(source=source)),
+            ONE: simulator(LONG, folder, Machines(source=source)),
+            TWO: simulator(LONG, folder, Machines(2, source=source)),
+            DASK: simulator(LONG, folder, Machines(dask=cluster.scheduler_address, source=source)),
         }
         lines: dict[str, Callable[[], object]] = {name: made.run().__next__ for name, made in simulators.items()}
         lines[TRAINING] = lambda: bare(SHORT)

@@ -39,7 +39,7 @@ SILO = "silo-3"
 WARM_ROUNDS = 6
 # Rounds take several seconds.
 SLOW = {"app__config": {"epochs": 2500, "batchSize": 16, "learningRate": 0.01, "hidden": 32}, "rounds__total": 400}
-COUNTED_ROUNDS = 20
+COUNTED_ROUNDS = 10
 WRITES = {"POST", "PUT", "PATCH", "APPLY", "DELETE", "DELETECOLLECTION"}
 PATIENCE = 180.0
 
@@ -131,7 +131,8 @@ def count_writes(federation: Any) -> None:
     with federation.job("writes", **SLOW) as job:
         job.until_round(2)
         before, first = writes(federation), job.status["round"]["number"]
-        job.until_round(first + COUNTED_ROUNDS)
+        for later in range(1, COUNTED_ROUNDS + 1):  # a wait has a time limit, which suits one round
+            job.until_round(first + later)
         made, rounds = writes(federation) - before, job.status["round"]["number"] - first
         took_each = statistics.median(took(entry) for entry in job.status["history"])
     print(f"\nwrites a round, of {rounds} rounds of {took_each:.1f} s: {made.total() / rounds:.2f}")

@@ -19,6 +19,7 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -58,10 +59,13 @@ def measure(case: Case, rounds: int, wire: str) -> Figures:
         raise SystemExit(f"{len(records)} of {rounds} rounds: the run failed")
     later = [r["seconds"] for r in records[1:]]
     cpu = sum(u.ru_utime + u.ru_stime for u in usages) / rounds
+    # In a process of its own, because Linux would count this process's peak memory as that of the next server.
+    with ProcessPoolExecutor(1) as other:
+        raw = other.submit(raw_copy, case.clients, case.megabytes * 1_000_000).result()
     return Figures(
         statistics.median(s["train"] + s["close"] for s in later),
         statistics.median(s["checkpoint"] for s in later),
-        raw_copy(case.clients, case.megabytes * 1_000_000),
+        raw,
         usages[0].ru_maxrss / 1024,
         cpu,
     )
