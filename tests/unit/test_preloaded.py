@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,7 +19,8 @@ pytestmark = linux_only
 
 MODULES = ("wave",)  # which no new Python has imported
 PROGRAM = """
-import json, os, signal, sys
+import ctypes, json, os, signal, sys
+ctypes.CDLL(None).prctl(2, ctypes.byref(last := ctypes.c_int()))  # PR_GET_PDEATHSIG
 found = {
     "preloaded": "wave" in sys.modules,
     "arguments": sys.argv,
@@ -27,6 +29,7 @@ found = {
     "environment": dict(os.environ),
     "folder": os.getcwd(),
     "parent": os.getppid(),
+    "signal at the parent's end": last.value,
     "own session": os.getsid(0) == os.getpid(),
     "descriptors": sorted(os.listdir("/proc/self/fd")),
     "handlers": [str(signal.getsignal(number)) for number in (signal.SIGINT, signal.SIGTERM)],
@@ -37,10 +40,10 @@ sys.exit(3)
 """
 
 
-def found(folder: Path, *words: str, **variables: str) -> dict[str, Any]:
+def found(folder: Path, *words: str, wrapper: tuple[str, ...] = (), **variables: str) -> dict[str, Any]:
     (folder / "program.py").write_text(PROGRAM)
     options: Any = {"cwd": folder, "env": os.environ | variables, "start_new_session": True}
-    done = subprocess.run([sys.executable, *words], input="typed", capture_output=True, text=True, **options)
+    done = subprocess.run([*wrapper, sys.executable, *words], input="typed", capture_output=True, text=True, **options)
     assert done.returncode == 3, done.stderr
     return dict(json.loads(done.stdout))
 
@@ -60,6 +63,16 @@ def test_a_fork_is_a_child_that_can_be_killed(tmp_path: Path) -> None:
     with preloaded.forking(MODULES), subprocess.Popen([sys.executable, tmp_path / "waits.py"]) as process:
         process.kill()
     assert process.returncode == -signal.SIGKILL
+
+
+def test_a_fork_behind_setpriv_ends_with_its_parent_like_a_new_python(tmp_path: Path) -> None:
+    wrapper = (shutil.which("setpriv") or pytest.skip("needs util-linux"), "--pdeathsig", "KILL", "--")
+    new = found(tmp_path, "program.py", wrapper=wrapper)
+    with preloaded.forking(MODULES):
+        forked = found(tmp_path, "program.py", wrapper=wrapper)
+    assert (new.pop("preloaded"), forked.pop("preloaded")) == (False, True)
+    assert forked == new
+    assert forked["signal at the parent's end"] == signal.SIGKILL
 
 
 def test_what_would_change_the_imports_gets_a_new_python(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 from . import cgroups, layout, linux, network, plane, removal, supervisor
 from .layout import Layout
-from .node import ctr, import_image
+from .node import import_image, run_ctr
 from .pki import Authority
 from .ports import free_port
 from .processes import mortal, until
@@ -91,10 +91,7 @@ class Cluster:
         self._ask("start", component)
 
     def ctr(self, *args: str) -> str:
-        done = subprocess.run(ctr(self._layout, *args), capture_output=True, text=True)
-        if done.returncode:
-            raise ClusterError(f"ctr {' '.join(args)}: {done.stderr.strip()}")
-        return done.stdout
+        return run_ctr(self._layout, *args)
 
     def import_image(self, archive: Path) -> None:
         import_image(self._layout, archive)

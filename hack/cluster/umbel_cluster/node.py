@@ -151,22 +151,22 @@ def ctr(layout: Layout, *args: str) -> list[str]:
     return [installed("ctr"), f"--address={layout.containerd}", "--namespace=k8s.io", *args]
 
 
+def run_ctr(layout: Layout, *args: str) -> str:
+    done = subprocess.run(ctr(layout, *args), capture_output=True, text=True)
+    if done.returncode:
+        raise ClusterError(f"ctr {' '.join(args)}: {done.stderr.strip()}")
+    return done.stdout
+
+
 def import_image(layout: Layout, archive: Path) -> None:
     """Makes the image known by its name and by its digest. Layers that the node has are not read again."""
     name, by_digest = archives.named(archive)
     if succeeds(ctr(layout, "images", "tag", "--force", by_digest, name)):
         return
-
-    def run(*command: str) -> str:
-        done = subprocess.run(ctr(layout, *command), capture_output=True, text=True)
-        if done.returncode:
-            raise ClusterError(f"{archive} cannot be imported: {done.stderr.strip()}")
-        return done.stdout
-
-    with tempfile.NamedTemporaryFile(dir=layout.folder) as rest:
-        archives.copy_without(archive, Path(rest.name), run("content", "list", "--quiet").split())
-        run("images", "import", rest.name)
-    run("images", "tag", "--force", name, by_digest)
+    with tempfile.NamedTemporaryFile(dir=layout.folder, prefix=f"{archive.stem}-") as rest:
+        archives.copy_without(archive, Path(rest.name), run_ctr(layout, "content", "list", "--quiet").split())
+        run_ctr(layout, "images", "import", rest.name)
+    run_ctr(layout, "images", "tag", "--force", name, by_digest)
 
 
 def stored(reference: str, program: Path, *arguments: str) -> Path:
