@@ -82,8 +82,10 @@ def hold_same_words(data: dict[str, Any], answer: Answer) -> None:
 
 def empty_namespace(api: Api, name: str) -> str:
     """Creates a namespace, or empties it: the tests of a module may come in two turns on the same API server, each with
-    fixtures of its own."""
+    fixtures of its own. In between, another module's operator may have left its finalizer on the first turn's jobs."""
     if api.client.find(f"/api/v1/namespaces/{name}"):
+        for left in api.kubectl("get", "fj,fc", "-n", name, "-o", "name").split():
+            api.kubectl("patch", left, "-n", name, "--type=merge", "-p", '{"metadata": {"finalizers": null}}')
         api.kubectl("delete", "fj,fc", "--all", "-n", name)
     else:
         api.kubectl("create", "namespace", name)

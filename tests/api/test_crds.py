@@ -36,6 +36,13 @@ def test_they_can_be_applied_twice_without_a_warning(crds: Api) -> None:
     assert done.stdout.count("serverside-applied") == 3
 
 
+def test_a_namespace_of_these_tests_is_emptied_without_an_operator(crds: Api) -> None:
+    held = job("held")
+    held["metadata"]["finalizers"] = ["example.org/held"]
+    crds.kubectl("create", "-n", empty_namespace(crds, "emptied"), "-f", "-", input=json.dumps(held))
+    assert not crds.kubectl("get", "fj", "-n", empty_namespace(crds, "emptied"), "-o", "name")
+
+
 def test_kubectl_explains_every_field(crds: Api) -> None:
     text = " ".join(crds.kubectl("explain", "fj.spec.rounds").split())
     assert "The rounds of the job." in text
