@@ -13,7 +13,7 @@ from typing import Any
 
 import preloaded
 import pytest
-from tiers import linux_only
+from tiers import linux_only, tool_is_missing
 
 pytestmark = linux_only
 
@@ -66,7 +66,7 @@ def test_a_fork_is_a_child_that_can_be_killed(tmp_path: Path) -> None:
 
 
 def test_a_fork_behind_setpriv_ends_with_its_parent_like_a_new_python(tmp_path: Path) -> None:
-    wrapper = (shutil.which("setpriv") or pytest.skip("needs util-linux"), "--pdeathsig", "KILL", "--")
+    wrapper = (shutil.which("setpriv") or tool_is_missing("setpriv is not installed"), "--pdeathsig", "KILL", "--")
     new = found(tmp_path, "program.py", wrapper=wrapper)
     with preloaded.forking(MODULES):
         forked = found(tmp_path, "program.py", wrapper=wrapper)
