@@ -51,7 +51,7 @@ test: lint  ## lint, types, layers, unit tests and a few whole jobs; needs no ro
 	$(PY) -m pytest --tier basic $(PARALLEL)
 
 test-frameworks: .venv/.frameworks  ## torch and the other frameworks, and the other whole jobs; no root, but 7 GB
-	$(PY) -m pytest --tier frameworks -n 3 --dist worksteal --durations=25
+	$(PY) -m pytest --tier frameworks -n $(or $(UMBEL_TEST_WORKERS),3) --dist worksteal --durations=25
 
 test-system: system-programs .venv/.frameworks  ## Kubernetes, Slurm, Prometheus, C; needs root, and asks before it installs them
 	hack/tests $(PASSES)

@@ -7,7 +7,7 @@
 | `basic`      | `make test`            | all others                                                   |
 
 A module may import at its top what the markers in its own `pytestmark` need. It is not imported for a lower tier. The
-system tier imports only the modules that name one of its markers.
+second and third tiers import only the modules that name one of their markers.
 
 The tests that are marked `outside_ci` belong to their tier, but are skipped if `UMBEL_TEST_SHORT` is set, as it is by
 `.ci/run`.
@@ -27,6 +27,7 @@ import pytest
 
 TIERS = ("basic", "frameworks", "system")
 SYSTEM_MARKERS = frozenset({"api", "cluster", "slurm", "system"})
+MARKERS_OF = {"frameworks": frozenset({"frameworks", "process"}), "system": SYSTEM_MARKERS}
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="uses /proc, /dev/full or another facility of Linux")
 
@@ -54,9 +55,9 @@ def module_markers(path: Path) -> set[str]:
     }
 
 
-def names_a_system_marker(path: Path) -> bool:
+def names_a_marker_of(tier: str, path: Path) -> bool:
     source = path.read_text("utf-8")
-    return any(f"mark.{marker}" in source for marker in SYSTEM_MARKERS)
+    return any(f"mark.{marker}" in source for marker in MARKERS_OF[tier])
 
 
 def tool_is_missing(reason: str) -> NoReturn:
@@ -91,11 +92,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """Leaves out the modules that can have no test of the tier that runs."""
     if not collection_path.match("test_*.py"):
         return None
-    if config.getoption("tier") == "system":
-        return None if names_a_system_marker(collection_path) else True
+    tier = config.getoption("tier")
+    if tier in MARKERS_OF and not names_a_marker_of(tier, collection_path):
+        return True
     # A test's own markers can only raise its tier above that of its module. The exception is `essential`.
     lowest = tier_of({*module_markers(collection_path), "essential"})
-    running = config.getoption("tier") or ("basic" if _lacks_frameworks() else "system")
+    running = tier or ("basic" if _lacks_frameworks() else "system")
     return True if TIERS.index(lowest) > TIERS.index(running) else None
 
 
@@ -104,7 +106,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     left_out: list[pytest.Item] = []
     for item in items:
         markers = {marker.name for marker in item.iter_markers()}
-        if tier_of(markers) == "system" and not names_a_system_marker(item.path):
+        if (tier := tier_of(markers)) in MARKERS_OF and not names_a_marker_of(tier, item.path):
             raise pytest.UsageError(f"no tier would run {item.nodeid}; write its markers in its own module")
         if "outside_ci" in markers and os.environ.get("UMBEL_TEST_SHORT"):
             item.add_marker(pytest.mark.skip(reason="benchmarks and pretrained models run outside CI"))

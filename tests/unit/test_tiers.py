@@ -59,10 +59,11 @@ def test_a_tier_has_its_tests(tier: str, expected: set[str], tmp_path: Path) -> 
     assert set(re.findall(r"^\S+::test_(\w+)$", done.stdout, re.MULTILINE)) == expected
 
 
-def test_a_test_that_no_tier_would_run_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "marks.py").write_text("import pytest\nhelm = pytest.mark.system")
-    (tmp_path / "test_lost.py").write_text("from marks import helm\n@helm\ndef test_chart(): pass")
-    assert "no tier would run test_lost.py::test_chart" in run_pytest(tmp_path, "--tier=basic").stderr
+@pytest.mark.parametrize("marker", ["system", "frameworks", "process"])
+def test_a_test_that_no_tier_would_run_is_refused(marker: str, tmp_path: Path) -> None:
+    (tmp_path / "marks.py").write_text(f"import pytest\nslow = pytest.mark.{marker}")
+    (tmp_path / "test_lost.py").write_text("from marks import slow\n@slow\ndef test_job(): pass")
+    assert "no tier would run test_lost.py::test_job" in run_pytest(tmp_path, "--tier=basic").stderr
 
 
 @pytest.mark.parametrize(("short", "outcome"), [("", "1 passed"), ("true", "1 skipped")])
