@@ -21,6 +21,7 @@ HERE = Path(__file__).parent
 APP = HERE / "app"
 LAUNCHER = HERE / "launcher.py"
 PATIENCE = 60.0  # seconds to wait for a condition
+FORK_SERVER = "umbel.runner.forking"  # in its command line
 
 T = TypeVar("T")
 Simulate = Callable[[Mapping[str, Any]], Any]  # runs a manifest, and returns its `umbel.Run`
@@ -117,12 +118,12 @@ class Processes:
         for process in self._started:
             with contextlib.suppress(psutil.Error):
                 root = psutil.Process(process.pid)
-                self._seen |= {p.pid: p for p in (root, *root.children(recursive=True))}
+                self._seen |= {p.pid: p for p in (root, *root.children(recursive=True)) if not _is_template(p)}
         return [p for p in self._seen.values() if _alive(p)]
 
     def workers(self) -> list[psutil.Process]:
         """Returns `family` without the fork servers and their keepers."""
-        return [process for process in self.family() if "umbel.runner.forking" not in process.cmdline()]
+        return [process for process in self.family() if FORK_SERVER not in process.cmdline()]
 
     def end(self) -> None:
         """Kill whatever is left, by id."""
@@ -132,6 +133,14 @@ class Processes:
                     process.kill()
         for started in self._started:
             started.wait()
+
+
+def _is_template(process: psutil.Process) -> bool:
+    """Whether this is a template of `preloaded`, whose command line is that of a fork server without arguments. It is
+    no part of the run, and the kernel kills it only once its parent has ended."""
+    with contextlib.suppress(psutil.Error):
+        return " ".join(process.cmdline()).rstrip().endswith(FORK_SERVER)
+    return False
 
 
 def _alive(process: psutil.Process) -> bool:
