@@ -21,7 +21,7 @@ import json
 import os
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -52,7 +52,7 @@ class Access:
     """The address of a Kubernetes API server, and the credentials for it.
 
     ``authorities``: PEM, None for the system's. ``certificate``, ``key``: PEM of a client certificate. ``namespace``:
-    the default namespace. ``proxy``: URL of the proxy that leads to the server.
+    the default namespace. ``proxy``: URL of the proxy that leads to the server. ``context``: its name in a kubeconfig.
     """
 
     server: str
@@ -64,6 +64,7 @@ class Access:
     namespace: str = "default"
     server_name: str | None = None
     proxy: str | None = None
+    context: str | None = field(default=None, compare=False)
 
     @property
     def without_token(self) -> Access:
@@ -92,7 +93,8 @@ def pod_account(folder: Path = POD_ACCOUNT) -> Access:
     try:
         InClusterConfigLoader(str(folder / "token"), str(folder / "ca.crt")).load_and_set(found)
     except ConfigException:
-        raise AccessError("no service account: not in a pod, or without a token; name a kubeconfig") from None
+        remedy = "give --context or --kubeconfig"
+        raise AccessError(f"no service account: not in a pod, or without a token; {remedy}") from None
     return Access(
         server=found.host,
         authorities=(folder / "ca.crt").read_text(),
@@ -112,7 +114,11 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
     told = ", ".join(map(str, listed))
     try:
         config = _merged(listed)
-        chosen = config.named("contexts", context or config.current)
+        context = context or config.current
+        if config.contexts and context not in config.contexts:
+            missing = f"context {context!r}" if context else "current context"
+            raise AccessError(f"{told}: has no {missing}; choose one of {', '.join(config.contexts)}")
+        chosen = config.named("contexts", context)
         cluster, user = config.named("clusters", chosen["cluster"]), config.named("users", chosen["user"])
         if foreign and (reaching := next((key for key in REACHING if {**cluster, **user}.get(key)), None)):
             words = "must not run programs or refer to files; ask the hub's administrator for a self-contained one"
@@ -125,6 +131,7 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
             namespace=chosen.get("namespace") or "default",
             server_name=cluster.get("tls-server-name"),
             proxy=_proxy(server, cluster.get("proxy-url")),
+            context=context,
             **_credentials(user),
         )
     except FileNotFoundError as error:
@@ -154,6 +161,10 @@ class _Config:
                 found = dict(entry[group[:-1]] or {})
                 files = {name: str(path.parent / found[name]) for name in FILES if found.get(name)}
                 self._entries.setdefault((group, entry["name"]), {**found, **files})
+
+    @property
+    def contexts(self) -> list[str]:
+        return [name for group, name in self._entries if group == "contexts"]
 
     def named(self, group: str, name: str) -> dict[str, Any]:
         try:
@@ -190,7 +201,7 @@ def _data(entry: Mapping[str, Any], name: str) -> str | None:
     """Returns the PEM that the entry holds, or whose file it names."""
     from kubernetes.aio.config.kube_config import FileOrData
 
-    encoded = FileOrData({field: value for field, value in entry.items() if value}, name).as_data()
+    encoded = FileOrData({key: value for key, value in entry.items() if value}, name).as_data()
     return None if encoded is None else base64.b64decode(encoded).decode()
 
 

@@ -102,9 +102,17 @@ class Kube:
 
     @classmethod
     def from_kubeconfig(cls, paths: Path | Sequence[Path], context: str | None = None) -> Kube:
-        """Raises AccessError if the files are not a kubeconfig."""
+        """Follows changes of the credentials, but stays in its context if `kubectl config use-context` chooses another.
+        Raises AccessError if the files are not a kubeconfig."""
         listed = (paths,) if isinstance(paths, Path) else tuple(paths)
-        made = cls(lambda: access.kubeconfig(listed, context), lambda: tuple(map(stamp, listed)))
+
+        def read() -> access.Access:
+            nonlocal context
+            found = access.kubeconfig(listed, context)
+            context = found.context
+            return found
+
+        made = cls(read, lambda: tuple(map(stamp, listed)))
         _ = made.access  # reads the files
         return made
 

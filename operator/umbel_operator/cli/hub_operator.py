@@ -6,10 +6,9 @@ import asyncio
 import logging
 import signal
 import sys
-from collections.abc import Awaitable, Callable
 from importlib.metadata import version
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,13 +17,11 @@ from umbel.common.imports import without_collection
 from umbel.errors import CliError
 from umbel_operator.cli import hub_traces_option
 from umbel_operator.cli.chart_version import CHART_VERSION
-from umbel_operator.cli.options import CONTEXT, KUBECONFIG_OR_POD
+from umbel_operator.cli.options import CONTEXT, KUBECONFIG_OR_POD, with_hub
 
 if TYPE_CHECKING:
     from umbel_operator.hub.settings import HubSettings, JoinSettings
     from umbel_operator.kube import Kube
-
-Result = TypeVar("Result")
 
 
 @click.group("hub", short_help="Run and maintain the hub.")
@@ -172,19 +169,27 @@ def uninstall_command(
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.hub.uninstall import Uninstall, what_is_lost
 
-    if release and (reason := _with_hub(kubeconfig, context, lambda kube: reason_to_stay(kube, namespace, release))):
-        click.echo(reason)
-        return
-    if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
-        click.echo(_with_hub(kubeconfig, context, what_is_lost), err=True)
-        if not click.confirm("Delete them?", err=True):
-            raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
+    async def warn(kube: Kube) -> str | None:
+        click.echo(await what_is_lost(kube), err=True)
+        return kube.access.context
 
     async def work(kube: Kube) -> None:
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
-        await (steps.keeping() if keep else steps.removing())
+        try:
+            await (steps.keeping() if keep else steps.removing())
+        except TimeoutError as error:
+            raise CliError(str(error)) from None
 
-    _with_hub(kubeconfig, context, work)
+    if release and (
+        reason := with_hub(kubeconfig, context, lambda kube: reason_to_stay(kube, namespace, release), or_pod=True)
+    ):
+        click.echo(reason)
+        return
+    if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
+        context = with_hub(kubeconfig, context, warn, or_pod=True)  # the answer is about this hub and no other
+        if not click.confirm("Delete them?", err=True):
+            raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
+    with_hub(kubeconfig, context, work, or_pod=True)
 
 
 @hub.command("check")
@@ -203,27 +208,7 @@ def check_command(kubeconfig: Path | None, context: str | None, namespace: str) 
             good = good and not fault
         return good
 
-    return 0 if _with_hub(kubeconfig, context, work) else 1
-
-
-def _with_hub(kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]]) -> Result:
-    """Runs ``work`` with a connection to the hub. Raises CliError for errors of the API server or the kubeconfig."""
-    from umbel_operator.access import AccessError
-    from umbel_operator.kube import ApiError, Kube
-
-    async def run() -> Result:
-        kube = Kube.given_or_in_cluster(kubeconfig, context)
-        try:
-            return await work(kube)
-        finally:
-            await kube.close()
-
-    try:
-        return asyncio.run(run())
-    except (AccessError, TimeoutError) as error:
-        raise CliError(str(error)) from None
-    except ApiError as error:
-        raise CliError(f"the hub's API server: {error}") from None
+    return 0 if with_hub(kubeconfig, context, work, or_pod=True) else 1
 
 
 async def _run(kube: Kube, settings: HubSettings, joining: JoinSettings | None, host: str, port: int) -> None:

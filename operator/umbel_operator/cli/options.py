@@ -26,11 +26,17 @@ KUBECONFIG_OR_POD = click.option(
 CONTEXT = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
 
 
-def with_hub(kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]]) -> Result:
-    """Runs ``work`` with a connection to the hub. Raises CliError for errors of the API server or the kubeconfig."""
+def with_hub(
+    kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]], *, or_pod: bool = False
+) -> Result:
+    """Runs ``work`` with a connection to the hub. ``or_pod``: for a command with `KUBECONFIG_OR_POD`. Raises CliError
+    for errors of the API server or the kubeconfig."""
 
     async def run() -> Result:
-        kube = Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context)
+        if or_pod:
+            kube = Kube.given_or_in_cluster(kubeconfig, context)
+        else:
+            kube = Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context)
         try:
             return await work(kube)
         finally:

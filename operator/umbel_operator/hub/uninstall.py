@@ -92,13 +92,19 @@ class Uninstall:
         return bool(found and (found.get("status") or {}).get("readyReplicas"))
 
     async def _stop_operator(self) -> None:
-        await scale_down(self._kube, self._deployment, self._namespace)
+        found = await scale_down(self._kube, self._deployment, self._namespace)
         end = max(self._deadline, time.monotonic() + STOP_SECONDS)
         while await self._kube.list(POD, self._namespace, selector=self._operator):
             if time.monotonic() > end:
                 raise TimeoutError("the operator's pod still runs; it would undo the next steps")
             await asyncio.sleep(LOOK_SECONDS)
-        self._say("the operator has stopped")
+        if found:
+            self._say("the operator has stopped")
+        else:
+            self._say(
+                f"the namespace {self._namespace} has no Deployment {self._deployment}; if the operator is not removed "
+                "already, run this command again with its --namespace and --deployment"
+            )
 
     async def _stop_servers(self) -> None:
         # Without its digest, the next operator writes the StatefulSet again, which starts the server.

@@ -1,30 +1,71 @@
-"""The commands that the hub's chart runs in a pod also take one of kubectl's contexts."""
+"""The commands that the hub's chart runs in a pod also take one of kubectl's contexts, and stay in it."""
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 
+import click
 import pytest
 
 from umbel.cli import main
 from umbel_operator import logs
+from umbel_operator.hub.uninstall import Uninstall
+from umbel_operator.kube import Kube
 
 KUBECONFIG = """
 current-context: production
-contexts: [{name: production, context: {cluster: production, user: admin}}]
-clusters: [{name: production, cluster: {server: "https://127.0.0.1:1"}}]
+contexts:
+- {name: production, context: {cluster: production, user: admin}}
+- {name: trial, context: {cluster: trial, user: admin}}
+clusters:
+- {name: production, cluster: {server: "https://127.0.0.1:1"}}
+- {name: trial, cluster: {server: "https://127.0.0.1:2"}}
 users: [{name: admin, user: {token: abc}}]
 """
+SWITCHED = KUBECONFIG.replace("current-context: production", "current-context: trial")
+
+
+@pytest.fixture
+def kubeconfig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    (path := tmp_path / "config").write_text(KUBECONFIG)
+    monkeypatch.setenv("KUBECONFIG", str(path))
+    monkeypatch.setattr(logs, "set_up", lambda: None)
+    return path
 
 
 @pytest.mark.parametrize("command", ["run", "check", "uninstall --yes", "entrance --join 127.0.0.1:1"])
 def test_a_context_that_does_not_exist_is_not_replaced_by_the_current_one(
-    command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    command: str, kubeconfig: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (kubeconfig := tmp_path / "config").write_text(KUBECONFIG)
-    monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
-    monkeypatch.setattr(logs, "set_up", lambda: None)
-    assert main.run(["hub", *command.split(), "--context", "trial"]) == 2
-    said = capsys.readouterr().err
-    assert str(kubeconfig) in said
-    assert "trial" in said
+    assert main.run(["hub", *command.split(), "--context", "tiral"]) == 2
+    assert f"{kubeconfig}: has no context 'tiral'; choose one of production, trial" in capsys.readouterr().err
+
+
+def test_a_connection_takes_a_new_token_but_not_a_new_current_context(kubeconfig: Path) -> None:
+    kube = Kube.from_kubeconfig(kubeconfig)
+    kubeconfig.write_text(SWITCHED.replace("abc", "new"))
+    assert (kube.access.server, kube.access.token) == ("https://127.0.0.1:1", "new")
+
+
+@pytest.mark.parametrize(("options", "port"), [([], 1), (["--context", "production"], 1), (["--context", "trial"], 2)])
+def test_uninstall_deletes_from_the_hub_that_it_has_asked_about(
+    options: list[str], port: int, kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The current context changes while the question waits. No API server is called: its answers are mocked."""
+    removed_from = []
+
+    async def nothing(*_: object) -> list[object]:
+        return []
+
+    async def removing(steps: Uninstall) -> None:
+        removed_from.append(steps._kube.access.server)
+
+    monkeypatch.setattr(Kube, "list", nothing)
+    monkeypatch.setattr(Uninstall, "removing", removing)
+    monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr(click, "confirm", lambda *_, **__: kubeconfig.write_text(SWITCHED))
+    assert main.run(["hub", "uninstall", "--kubeconfig", str(kubeconfig), *options]) == 0
+    assert f"at https://127.0.0.1:{port}:" in capsys.readouterr().err
+    assert removed_from == [f"https://127.0.0.1:{port}"]

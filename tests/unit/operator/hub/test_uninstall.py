@@ -62,7 +62,7 @@ class Hub(Api):
             if name.removeprefix("umbel-silo-") not in self.names("Silo"):
                 self.gone("Namespace", name)
 
-    access = SimpleNamespace(server="https://hub.example.org")
+    access = SimpleNamespace(server="https://hub.example.org", context=None)
 
     async def close(self) -> None:
         pass
@@ -187,7 +187,9 @@ async def test_the_removal_may_be_repeated(hub: Hub) -> None:
     await hub.steps().keeping()
     hub.gone("Deployment", "umbel-operator")
     hub.clock.meanwhile = lambda: None
+    hub.said.clear()
     await hub.steps().keeping()
+    assert hub.said[0].startswith("the namespace umbel-system has no Deployment umbel-operator; ")
 
 
 async def test_other_errors_are_raised(hub: Hub) -> None:
