@@ -33,6 +33,12 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
         yield started
 
 
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """CI shows a failure at once, because a run that reaches its time limit never prints its summary."""
+    if report.failed and os.environ.get("CI") and "PYTEST_XDIST_WORKER" not in os.environ:
+        print(f"\nFAILED {report.nodeid}", *report.longreprtext.splitlines()[-20:], sep="\n", flush=True)
+
+
 # A shell that starts the tests in the background has them ignore Ctrl-C, and every program inherits that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -16,7 +16,13 @@ from .harness import Run, manifest, wait_for
 pytestmark = [pytest.mark.process, pytest.mark.new_pythons]
 
 SILOS = ("silo-1", "silo-2", "silo-3")
-ONE_ROUND = {"rounds": {"total": 1, "timeoutSeconds": 120}, "evaluation": {"everyRounds": 0}, "metrics": []}
+ONE_ROUND = {
+    "silos": SILOS[:2],  # without forks, each silo pays for its own import of torch
+    "privacy": {"minCohort": 2, "allowSmallCohort": True},
+    "rounds": {"total": 1, "timeoutSeconds": 120},
+    "evaluation": {"everyRounds": 0},
+    "metrics": [],
+}
 
 # Writes down what it finds, when its process ends. The file is never closed, so only a regular exit flushes it.
 OBSERVER = """
