@@ -169,11 +169,15 @@ def uninstall_command(
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.hub.uninstall import Uninstall, what_is_lost
 
-    async def warn(kube: Kube) -> str | None:
-        click.echo(await what_is_lost(kube), err=True)
-        return kube.access.context
+    asked_about = ""
+
+    async def warn(kube: Kube) -> str:
+        click.echo(await what_is_lost(kube, namespace, deployment), err=True)
+        return kube.access.server
 
     async def work(kube: Kube) -> None:
+        if asked_about and kube.access.server != asked_about:
+            raise CliError(f"the kubeconfig has changed, and now leads to {kube.access.server}; nothing was deleted")
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
         try:
             await (steps.keeping() if keep else steps.removing())
@@ -186,7 +190,7 @@ def uninstall_command(
         click.echo(reason)
         return
     if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
-        context = with_hub(kubeconfig, context, warn, or_pod=True)  # the answer is about this hub and no other
+        asked_about = with_hub(kubeconfig, context, warn, or_pod=True)
         if not click.confirm("Delete them?", err=True):
             raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
     with_hub(kubeconfig, context, work, or_pod=True)

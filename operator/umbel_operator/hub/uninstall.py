@@ -98,13 +98,7 @@ class Uninstall:
             if time.monotonic() > end:
                 raise TimeoutError("the operator's pod still runs; it would undo the next steps")
             await asyncio.sleep(LOOK_SECONDS)
-        if found:
-            self._say("the operator has stopped")
-        else:
-            self._say(
-                f"the namespace {self._namespace} has no Deployment {self._deployment}; if the operator is not removed "
-                "already, run this command again with its --namespace and --deployment"
-            )
+        self._say("the operator has stopped" if found else _not_found(self._namespace, self._deployment))
 
     async def _stop_servers(self) -> None:
         # Without its digest, the next operator writes the StatefulSet again, which starts the server.
@@ -164,12 +158,20 @@ class Uninstall:
             await asyncio.sleep(LOOK_SECONDS)
 
 
-async def what_is_lost(kube: Kube) -> str:
+async def what_is_lost(kube: Kube, namespace: str, deployment: str) -> str:
     """Says what `Uninstall.removing` would delete, and where."""
     jobs, silos = len(await _list(kube, FEDERATED_JOB)), len(await _list(kube, SILO))
+    warning = "" if await kube.get(DEPLOYMENT, deployment, namespace) else f"{_not_found(namespace, deployment)}\n"
     return (
-        f"This deletes from the hub at {kube.access.server}: all jobs ({jobs}), all silos ({silos}), and the "
+        f"{warning}This deletes from the hub at {kube.access.server}: all jobs ({jobs}), all silos ({silos}), and the "
         "certificate authority. It cannot be undone, and every silo would need a new invitation."
+    )
+
+
+def _not_found(namespace: str, deployment: str) -> str:
+    return (
+        f"the namespace {namespace} has no Deployment {deployment}; if the operator is elsewhere, give --namespace and "
+        "--deployment, or the operator and its certificate authority will remain"
     )
 
 

@@ -49,9 +49,13 @@ def test_a_connection_takes_a_new_token_but_not_a_new_current_context(kubeconfig
     assert (kube.access.server, kube.access.token) == ("https://127.0.0.1:1", "new")
 
 
-@pytest.mark.parametrize(("options", "port"), [([], 1), (["--context", "production"], 1), (["--context", "trial"], 2)])
-def test_uninstall_deletes_from_the_hub_that_it_has_asked_about(
-    options: list[str], port: int, kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(("context", "port"), [(None, 1), ("production", 1), ("trial", 2)])
+def test_uninstall_deletes_only_from_the_hub_that_it_has_asked_about(
+    context: str | None,
+    port: int,
+    kubeconfig: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     """The current context changes while the question waits. No API server is called: its answers are mocked."""
     removed_from = []
@@ -63,9 +67,13 @@ def test_uninstall_deletes_from_the_hub_that_it_has_asked_about(
         removed_from.append(steps._kube.access.server)
 
     monkeypatch.setattr(Kube, "list", nothing)
+    monkeypatch.setattr(Kube, "get", nothing)
     monkeypatch.setattr(Uninstall, "removing", removing)
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
     monkeypatch.setattr(click, "confirm", lambda *_, **__: kubeconfig.write_text(SWITCHED))
-    assert main.run(["hub", "uninstall", "--kubeconfig", str(kubeconfig), *options]) == 0
-    assert f"at https://127.0.0.1:{port}:" in capsys.readouterr().err
-    assert removed_from == [f"https://127.0.0.1:{port}"]
+    code = main.run(["hub", "uninstall", f"--context={context}" if context else f"--kubeconfig={kubeconfig}"])
+    said = capsys.readouterr().err
+    assert said.startswith("the namespace umbel-system has no Deployment umbel-operator; ")
+    assert f"at https://127.0.0.1:{port}:" in said
+    assert (code, removed_from) == ((0, [f"https://127.0.0.1:{port}"]) if context else (2, []))
+    assert ("now leads to https://127.0.0.1:2; nothing was deleted" in said) == (not context)

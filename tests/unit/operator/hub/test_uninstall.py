@@ -62,7 +62,7 @@ class Hub(Api):
             if name.removeprefix("umbel-silo-") not in self.names("Silo"):
                 self.gone("Namespace", name)
 
-    access = SimpleNamespace(server="https://hub.example.org", context=None)
+    access = SimpleNamespace(server="https://hub.example.org")
 
     async def close(self) -> None:
         pass
