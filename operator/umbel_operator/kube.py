@@ -102,15 +102,19 @@ class Kube:
 
     @classmethod
     def from_kubeconfig(cls, paths: Path | Sequence[Path], context: str | None = None) -> Kube:
-        """Follows changes of the credentials, but stays in its context if `kubectl config use-context` chooses another.
-        Raises AccessError if the files are not a kubeconfig."""
+        """Follows changes of the credentials, but stays with its context and its server, so that work that was begun
+        in one cluster does not go on in another. Raises AccessError if the files are not a kubeconfig."""
         listed = (paths,) if isinstance(paths, Path) else tuple(paths)
+        used: access.Access | None = None
 
         def read() -> access.Access:
-            nonlocal context
-            found = access.kubeconfig(listed, context)
-            context = found.context
-            return found
+            nonlocal used
+            found = access.kubeconfig(listed, used.context if used else context)
+            if used is None or found.server == used.server:
+                used = found
+            else:
+                logs.warning("the kubeconfig now names another server; only a restart uses it", address=found.server)
+            return used
 
         made = cls(read, lambda: tuple(map(stamp, listed)))
         _ = made.access  # reads the files

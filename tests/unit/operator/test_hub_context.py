@@ -49,6 +49,14 @@ def test_a_connection_takes_a_new_token_but_not_a_new_current_context(kubeconfig
     assert (kube.access.server, kube.access.token) == ("https://127.0.0.1:1", "new")
 
 
+def test_a_connection_stays_with_its_server_while_its_context_names_another(kubeconfig: Path) -> None:
+    kube = Kube.from_kubeconfig(kubeconfig)
+    kubeconfig.write_text(KUBECONFIG.replace("127.0.0.1:1", "127.0.0.1:2").replace("abc", "of the other"))
+    assert (kube.access.server, kube.access.token) == ("https://127.0.0.1:1", "abc")
+    kubeconfig.write_text(KUBECONFIG.replace("abc", "renewed"))
+    assert (kube.access.server, kube.access.token) == ("https://127.0.0.1:1", "renewed")
+
+
 @pytest.mark.parametrize(("context", "port"), [(None, 1), ("production", 1), ("trial", 2)])
 def test_uninstall_deletes_only_from_the_hub_that_it_has_asked_about(
     context: str | None,
