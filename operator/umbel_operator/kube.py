@@ -113,7 +113,7 @@ class Kube:
             if used is None or found.server == used.server:
                 used = found
             else:
-                logs.warning("the kubeconfig now names another server; only a restart uses it", address=found.server)
+                logs.warning(f"the kubeconfig now leads to {found.server}; this command goes on with {used.server}")
             return used
 
         made = cls(read, lambda: tuple(map(stamp, listed)))

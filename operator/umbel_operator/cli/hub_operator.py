@@ -169,15 +169,7 @@ def uninstall_command(
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.hub.uninstall import Uninstall, what_is_lost
 
-    asked_about = ""
-
-    async def warn(kube: Kube) -> str:
-        click.echo(await what_is_lost(kube, namespace, deployment), err=True)
-        return kube.access.server
-
     async def work(kube: Kube) -> None:
-        if asked_about and kube.access.server != asked_about:
-            raise CliError(f"the kubeconfig has changed, and now leads to {kube.access.server}; nothing was deleted")
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
         try:
             await (steps.keeping() if keep else steps.removing())
@@ -190,7 +182,8 @@ def uninstall_command(
         click.echo(reason)
         return
     if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
-        asked_about = with_hub(kubeconfig, context, warn, or_pod=True)
+        lost = with_hub(kubeconfig, context, lambda kube: what_is_lost(kube, namespace, deployment), or_pod=True)
+        click.echo(lost, err=True)
         if not click.confirm("Delete them?", err=True):
             raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
     with_hub(kubeconfig, context, work, or_pod=True)

@@ -30,7 +30,7 @@ def with_hub(
     kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]], *, or_pod: bool = False
 ) -> Result:
     """Runs ``work`` with a connection to the hub. ``or_pod``: for a command with `KUBECONFIG_OR_POD`. Raises CliError
-    for errors of the API server or the kubeconfig."""
+    for errors of the API server or the kubeconfig, and if the command has connected to another server before."""
 
     async def run() -> Result:
         if or_pod:
@@ -38,6 +38,9 @@ def with_hub(
         else:
             kube = Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context)
         try:
+            server = kube.access.server
+            if click.get_current_context().meta.setdefault(__name__, server) != server:
+                raise CliError(f"the kubeconfig has changed, and now leads to {server}; nothing was deleted")
             return await work(kube)
         finally:
             await kube.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -85,3 +86,23 @@ def test_uninstall_deletes_only_from_the_hub_that_it_has_asked_about(
     assert f"at https://127.0.0.1:{port}:" in said
     assert (code, removed_from) == ((0, [f"https://127.0.0.1:{port}"]) if context else (2, []))
     assert ("now leads to https://127.0.0.1:2; nothing was deleted" in said) == (not context)
+
+
+@pytest.mark.parametrize(
+    ("command", "first_step"),
+    [
+        ("silo remove s1", "umbel_operator.cli.removal.active_jobs"),
+        ("hub uninstall --yes --release umbel", "umbel_operator.helm_release.reason_to_stay"),
+    ],
+)
+def test_a_command_does_not_take_its_second_step_in_another_hub(
+    command: str, first_step: str, kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """No API server is called: the first step is mocked."""
+
+    async def switching(*_: object) -> None:
+        await asyncio.to_thread(kubeconfig.write_text, SWITCHED)
+
+    monkeypatch.setattr(first_step, switching)
+    assert main.run([*command.split(), f"--kubeconfig={kubeconfig}"]) == 2
+    assert "now leads to https://127.0.0.1:2; nothing was deleted" in capsys.readouterr().err
