@@ -54,7 +54,7 @@ TITLE = "umbel.runner.forking"  # in the command line of a template, so that tes
 STARTING_OTHERS, STARTING_COMMANDS = ("umbel", "launcher.py"), {"run", "server", "client"}
 STARTING_SCRIPTS = ("umbel.client.usercode", "umbel.client.initial")
 PIPE_ENDS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")  # as Popen names them
-PR_GET_CHILD_SUBREAPER = 37
+PR_GET_CHILD_SUBREAPER, CLONE_NEWUSER, CAPABILITY_VERSION = 37, 0x10000000, 0x20080522
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "SSL_", "TORCH_", "OMP_", "OPENBLAS_", "MKL_")
 # A template has these settings, and serves the programs that have the same or none.
 SETTINGS = {**dict.fromkeys(variables.ONE_THREAD, "1"), "PYTHONUNBUFFERED": "1", **FIXED_HASHES}
@@ -124,7 +124,10 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
     network = words[1].removeprefix("--net=") if _is_wrapped(words, r"nsenter --net=\S+", 2) else None
     words = words[3:] if network else words
     mortal = _is_wrapped(words, "setpriv --pdeathsig KILL", 3)
-    program, *words = words[4:] if mortal else words
+    words = words[4:] if mortal else words
+    is_mapped = _is_wrapped(words, r"unshare --user --map-user=(\d+) --map-group=\1", 4)
+    user = words[2].removeprefix("--map-user=") if is_mapped else None
+    program, *words = words[5:] if user else words
     flags = [words.pop(0)] if words[:1] == ["-P"] else []  # which keeps the program's folder off the import path
     if Path(program) == Path(sys.executable).with_name("umbel"):
         words.insert(0, program)
@@ -148,6 +151,7 @@ def _request(given: Mapping[str, Any]) -> dict[str, Any] | None:
         "session": given["start_new_session"],
         "network": network,
         "mortal": mortal,
+        "user": user,
     }
 
 
@@ -218,6 +222,15 @@ def _end_with_the_parent() -> None:
     ctypes.CDLL(None).prctl(lifeline.PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
+def _become_an_ordinary_user(number: str) -> None:
+    """Does what `unshare --user` does, and drops the capabilities that the start of a program would drop."""
+    libc, user, group = ctypes.CDLL(None), os.geteuid(), os.getegid()
+    assert libc.unshare(CLONE_NEWUSER) == 0
+    for name, text in (("uid_map", f"{number} {user} 1"), ("setgroups", "deny"), ("gid_map", f"{number} {group} 1")):
+        Path("/proc/self", name).write_text(text)
+    assert libc.capset((ctypes.c_uint32 * 2)(CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()) == 0
+
+
 def _starts_scripts(module: str) -> bool:
     return module in STARTING_SCRIPTS and SCRIPTS in MODULES
 
@@ -254,6 +267,8 @@ def _become_a_program(requests: socket.socket, set_by_imports: Mapping[str, str]
         if request["network"]:
             with open(request["network"]) as namespace:
                 assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
+        if request["user"]:
+            _become_an_ordinary_user(request["user"])
         own = os.getcwd() if words[0] == "-m" else os.path.dirname(os.path.realpath(words[0]))
         path = [] if request["flags"] else [own]
         path += [os.path.abspath(folder) for folder in os.environ.get("PYTHONPATH", "").split(":") if folder]

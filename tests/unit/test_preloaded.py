@@ -30,6 +30,7 @@ found = {
     "folder": os.getcwd(),
     "parent": os.getppid(),
     "signal at the parent's end": last.value,
+    "user": [line for line in open("/proc/self/status") if line.startswith(("Uid", "Gid", "Cap"))],
     "own session": os.getsid(0) == os.getpid(),
     "descriptors": sorted(os.listdir("/proc/self/fd")),
     "handlers": [str(signal.getsignal(number)) for number in (signal.SIGINT, signal.SIGTERM)],
@@ -73,6 +74,16 @@ def test_a_fork_behind_setpriv_ends_with_its_parent_like_a_new_python(tmp_path: 
     assert (new.pop("preloaded"), forked.pop("preloaded")) == (False, True)
     assert forked == new
     assert forked["signal at the parent's end"] == signal.SIGKILL
+
+
+@pytest.mark.system
+def test_a_fork_behind_unshare_is_an_ordinary_user_like_a_new_python(tmp_path: Path) -> None:
+    wrapper = (shutil.which("unshare") or "unshare", "--user", "--map-user=1000", "--map-group=1000", "--")
+    with preloaded.forking(MODULES):
+        new = found(tmp_path, "-s", "program.py", wrapper=wrapper)  # no fork takes this flag
+        forked = found(tmp_path, "program.py", wrapper=wrapper)
+    assert (new["preloaded"], forked["preloaded"]) == (False, True)
+    assert forked["user"] == new["user"]
 
 
 def test_what_would_change_the_imports_gets_a_new_python(tmp_path: Path) -> None:
