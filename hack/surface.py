@@ -133,7 +133,7 @@ def options(path: str, command: click.Command) -> Iterator[str]:
 
 def fields(checkout: Path) -> Iterator[str]:
     for path in (checkout / "crds").glob("*.yaml"):
-        for kind in yaml.safe_load_all(path.read_text("utf-8")):
+        for kind in yaml.load_all(path.read_text("utf-8"), yaml.CSafeLoader):
             for version in kind["spec"]["versions"]:
                 place = f"{kind['spec']['names']['kind']} {version['name']} "
                 yield from properties(place, version["schema"]["openAPIV3Schema"])

@@ -10,12 +10,13 @@ from safetensors.numpy import load_file
 from umbel_cluster.cluster import Cluster
 
 from .data import keep_data
-from .federation import SILOS, Federation, Job
+from .federation import Federation, Job, only
 from .test_trouble import ENDLESS
 
 pytestmark = pytest.mark.cluster
 
 MOVED = "silo-3"
+SILOS = ("silo-1", MOVED)  # one in each cluster
 CLAIM, FOLDER = "scans-of-the-ward", "ct/in-2026"
 STEPS = 10
 
@@ -34,7 +35,7 @@ def heads(federation: Federation, troubled: str) -> None:
     app = {"image": troubled, "client": "troubled:app", "config": {"steps": STEPS}}
     # The moved silo may send a partial update. However small, it is rescaled to a whole round of work.
     rounds = {"total": ENDLESS, "quorum": len(SILOS), "timeoutSeconds": 300, "rescaleCap": STEPS}
-    with federation.job("heads", app=app, rounds=rounds, model={"localParameters": ["head.*"]}) as job:
+    with federation.job("heads", app=app, rounds=rounds, model={"localParameters": ["head.*"]}, **only(*SILOS)) as job:
         job.until_round(3)
         before = job.client_pod(MOVED)
         federation.cluster_of(MOVED).kubectl("delete", "pod", before, "-n", MOVED, "--wait=false")
@@ -62,6 +63,7 @@ def continued(earlier: Job, total: int) -> None:
     another model cannot continue it."""
     federation, spec = earlier.federation, earlier.manifest["spec"]
     same = {
+        **only(*SILOS),
         "model": spec["model"],
         "continueFrom": earlier.name,
         "rounds": {"total": total, "quorum": len(SILOS), "timeoutSeconds": 300},

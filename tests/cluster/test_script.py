@@ -11,13 +11,18 @@ from safetensors.numpy import load_file
 import umbel
 
 from .data import keep_data
-from .federation import SILOS, TROUBLED, Federation, unasked
+from .federation import TROUBLED, Federation, unasked
 
 pytestmark = pytest.mark.cluster
 
+SILOS = ("silo-1", "silo-3")  # one in each cluster
 APP = {"script": "line.py", "args": ["{data}"], "sample": "sample.csv"}
 ROWS = {silo: "".join(f"{i / (20 * n)},{i / 20}\n" for i in range(20 * n)) for n, silo in enumerate(SILOS, 1)}
-SPEC = {"silos": [{"name": silo, "dataset": silo} for silo in SILOS], "rounds": {"quorum": 4, "timeoutSeconds": 300}}
+SPEC = {
+    "silos": [{"name": silo, "dataset": silo} for silo in SILOS],
+    "rounds": {"quorum": len(SILOS), "timeoutSeconds": 300},
+    "privacy": {"minCohort": len(SILOS), "allowSmallCohort": True},
+}
 
 
 def run_locally(folder: Path) -> umbel.Run:

@@ -30,7 +30,7 @@ KEYWORDS += ("minLength", "maxLength", "minItems", "maxItems", "minProperties", 
 
 
 def definition(name: str) -> dict[str, Any]:
-    return yaml.safe_load((CRDS / f"{name}.yaml").read_text("utf-8"))  # type: ignore[no-any-return]
+    return yaml.load((CRDS / f"{name}.yaml").read_text("utf-8"), yaml.CSafeLoader)  # type: ignore[no-any-return]
 
 
 def version(name: str) -> dict[str, Any]:
