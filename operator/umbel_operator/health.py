@@ -53,7 +53,9 @@ class Heartbeat:
             "spec": {"holderIdentity": HEARTBEAT, "leaseDurationSeconds": int(DEAF_SECONDS), "renewTime": self._sent},
         }
         await self._kube.apply(lease, manager=names.HUB_MANAGER)
-        self.reached = self._clock()
+        before, self.reached = self.reached, self._clock()
+        if self.reached - before >= DEAF_SECONDS:  # the API server was away, so no heartbeat could come back
+            self._unheard = None
         if self._heard != self._sent and self._unheard is None:
             self._unheard = self.reached
 

@@ -87,10 +87,12 @@ async def _scene(probed: Probed, proxy: Proxy) -> None:
     await probed.comes(lambda: heart.echoed == clock.now, "an echo again")
     assert await probed.probe() == 200
 
-    with proxy.holding(lambda _: True):
-        await probed.comes(lambda: any("PATCH" in call for call in proxy.held), "a beat that is not answered")
-        clock.now += 10 * DEAF_SECONDS
-        assert await probed.probe() == 200
-        with proxy.holding(lambda call: "watch=" in call):
-            await probed.later(1)  # the API is back, and the watch not yet
+    with proxy.holding(lambda call: "watch=" in call):
+        await probed.comes(lambda: proxy.held, "a watch that is held up")
+        await probed.later(1)  # the API goes away between this beat and its echo
+        with proxy.holding(lambda _: True):
+            await probed.comes(lambda: any("PATCH" in call for call in proxy.held), "a beat that is not answered")
+            clock.now += 10 * DEAF_SECONDS
             assert await probed.probe() == 200
+        await probed.later(1)  # the API is back, and the watch not yet
+        assert await probed.probe() == 200
