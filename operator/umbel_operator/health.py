@@ -23,24 +23,23 @@ HEARTBEAT = "umbel-operator"
 
 
 class Heartbeat:
-    """A Lease in the operator's namespace that is written every ``beat`` seconds. ``clock``: a monotonic clock.
-    ``echoed``: when the watch last returned the newest heartbeat."""
+    """A Lease in the operator's namespace that is written every ``BEAT_SECONDS``.
 
-    def __init__(
-        self, kube: Kube, namespace: str, clock: Callable[[], float] = time.monotonic, beat: float = BEAT_SECONDS
-    ) -> None:
-        self._kube, self._namespace, self._clock, self._beat_seconds = kube, namespace, clock, beat
+    ``echoed``: when the watch last returned the newest heartbeat, by the monotonic clock.
+    """
+
+    def __init__(self, kube: Kube, namespace: str) -> None:
+        self._kube, self._namespace = kube, namespace
         self._sent = self._heard = ""
-        self._unheard: float | None = None  # when the first heartbeat was written that has not come back
-        self.reached = self.echoed = clock()
+        self._unheard = 0  # how many heartbeats the API server has accepted since the last one that came back
+        self.echoed = time.monotonic()
 
     async def run(self) -> None:
         while True:
-            with contextlib.suppress(ApiError, AccessError):
-                await self._beat()
-            await asyncio.sleep(self._beat_seconds)
+            await self.beat()
+            await asyncio.sleep(BEAT_SECONDS)
 
-    async def _beat(self) -> None:
+    async def beat(self) -> None:
         self._sent = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         lease = {
             "apiVersion": "coordination.k8s.io/v1",
@@ -52,24 +51,22 @@ class Heartbeat:
             },
             "spec": {"holderIdentity": HEARTBEAT, "leaseDurationSeconds": int(DEAF_SECONDS), "renewTime": self._sent},
         }
-        await self._kube.apply(lease, manager=names.HUB_MANAGER)
-        before, self.reached = self.reached, self._clock()
-        if self.reached - before >= DEAF_SECONDS:  # the API server was away, so no heartbeat could come back
-            self._unheard = None
-        if self._heard != self._sent and self._unheard is None:
-            self._unheard = self.reached
+        with contextlib.suppress(ApiError, AccessError):
+            await self._kube.apply(lease, manager=names.HUB_MANAGER)
+            if self._heard != self._sent:
+                self._unheard += 1
 
     async def listen(self) -> None:
         """Watches the Lease, forever."""
         selector = f"{names.COMPONENT}=operator"
         async for change, item in self._kube.watch(LEASE, self._namespace, selector=selector):
             if change != "SYNCED" and (item.get("spec") or {}).get("renewTime") == self._sent:
-                self._heard, self._unheard, self.echoed = self._sent, None, self._clock()
+                self._heard, self._unheard, self.echoed = self._sent, 0, time.monotonic()
 
     def alive(self) -> bool:
-        """Returns False if heartbeats have been written for a while and none has come back. An API server that cannot
-        be reached, or could not until a moment ago, is no reason for a restart."""
-        return self._unheard is None or self.reached - self._unheard < DEAF_SECONDS
+        """Returns False if the heartbeats of more than ``DEAF_SECONDS`` were written and none has come back. They are
+        counted, not timed, because an outage of the API server is no reason for a restart, however long it lasts."""
+        return self._unheard * BEAT_SECONDS <= DEAF_SECONDS
 
 
 async def serve(

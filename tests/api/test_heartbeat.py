@@ -13,7 +13,7 @@ import pytest
 from umbel_cluster.api import Api
 
 from umbel_operator import health
-from umbel_operator.health import DEAF_SECONDS, Heartbeat
+from umbel_operator.health import Heartbeat
 from umbel_operator.kube import Kube
 
 from .hub import until
@@ -21,48 +21,47 @@ from .proxy import Proxy, kubeconfig_for
 
 pytestmark = pytest.mark.api
 NAMESPACE = "heard"
-
-
-class Clock:
-    now = 1000.0
-
-    def __call__(self) -> float:
-        return self.now
+TOLERATED = 6  # heartbeats: one every 20 s, and the seventh is written two minutes after the first
 
 
 class Probed:
-    """A heartbeat that is written without pauses, and the result of a probe."""
+    """A heartbeat that is written when the test says so, and the result of a probe."""
 
     def __init__(self, kube: Kube) -> None:
-        self.clock = Clock()
-        self.heart = Heartbeat(kube, NAMESPACE, self.clock, beat=0.05)
+        self.heart = Heartbeat(kube, NAMESPACE)
         self.url = ""
 
-    async def later(self, seconds: float) -> None:
-        """Advances the clock and waits for the next heartbeat."""
-        self.clock.now += seconds
-        await self.comes(lambda: self.heart.reached == self.clock.now, "a beat")
-
-    async def probe(self) -> int:
+    async def after(self, beats: int) -> int:
+        """Writes heartbeats, and returns the status of /healthz."""
+        for _ in range(beats):
+            await self.heart.beat()
         async with aiohttp.ClientSession() as session, session.get(f"{self.url}/healthz") as answer:
             return answer.status
+
+    async def next_echo(self) -> None:
+        last = self.heart.echoed
+        await self.comes(lambda: self.heart.echoed > last, "an echo")
 
     async def comes(self, true: Callable[[], Any], what: str) -> None:
         await asyncio.to_thread(until, true, what, every=0.02)
 
 
 async def test_a_dead_watch_fails_the_probe_and_a_missing_api_server_does_not(
-    api: Api, proxy: Proxy, tmp_path: Path
+    api: Api, proxy: Proxy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     api.kubectl("create", "namespace", NAMESPACE)
     kube = Kube.from_kubeconfig(kubeconfig_for(proxy, tmp_path / "kubeconfig"))
     probed = Probed(kube)
     runner = await health.serve("127.0.0.1", 0, probed.heart.alive, lambda: b"")
     probed.url = "http://{}:{}".format(*runner.addresses[0])
-    tasks = [asyncio.create_task(work) for work in (probed.heart.run(), probed.heart.listen())]
+    tasks = [asyncio.create_task(probed.heart.listen())]
     try:
         await probed.comes(lambda: proxy.watches, "a watch")
         await _scene(probed, proxy)
+        monkeypatch.setattr(health, "BEAT_SECONDS", 0.05)
+        tasks.append(asyncio.create_task(probed.heart.run()))
+        await probed.next_echo()
+        await probed.next_echo()
         assert not any(task.done() for task in tasks)
     finally:
         for task in tasks:
@@ -73,26 +72,16 @@ async def test_a_dead_watch_fails_the_probe_and_a_missing_api_server_does_not(
 
 
 async def _scene(probed: Probed, proxy: Proxy) -> None:
-    heart, clock = probed.heart, probed.clock
-    await probed.later(1)
-    await probed.comes(lambda: heart.echoed == clock.now, "an echo")
+    heart = probed.heart
+    await asyncio.gather(probed.next_echo(), heart.beat())
+    last = heart.echoed
     with proxy.holding(lambda call: "watch=" in call):
-        await probed.comes(lambda: proxy.held, "a watch that is held up")
-        await probed.later(1)  # the silence starts now, or a second ago if a beat came in between
-        await probed.later(DEAF_SECONDS - 2)
-        assert await probed.probe() == 200
-        await probed.later(2)
-        assert await probed.probe() == 503
-        assert heart.echoed < clock.now - DEAF_SECONDS
-    await probed.comes(lambda: heart.echoed == clock.now, "an echo again")
-    assert await probed.probe() == 200
-
-    with proxy.holding(lambda call: "watch=" in call):
-        await probed.comes(lambda: proxy.held, "a watch that is held up")
-        await probed.later(1)  # the API goes away between this beat and its echo
-        with proxy.holding(lambda _: True):
-            await probed.comes(lambda: any("PATCH" in call for call in proxy.held), "a beat that is not answered")
-            clock.now += 10 * DEAF_SECONDS
-            assert await probed.probe() == 200
-        await probed.later(1)  # the API is back, and the watch not yet
-        assert await probed.probe() == 200
+        assert await probed.after(1) == 200  # the API server goes away between this heartbeat and its echo
+        proxy.answers += [("/leases/", 500)] * 3 * TOLERATED
+        assert await probed.after(3 * TOLERATED) == 200
+        assert not proxy.answers
+        assert await probed.after(TOLERATED - 1) == 200  # the API server is back, and the watch is not
+        assert await probed.after(1) == 503
+        assert heart.echoed == last
+    await probed.comes(lambda: heart.echoed > last, "an echo again")
+    assert await probed.after(0) == 200
