@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from umbel_cluster.api import Api, serving
 
-pytest_plugins = ["clusters", "tiers", "savings"]
+pytest_plugins = ["clusters", "tiers"]
 pytest.register_assert_rewrite("tests.cluster.pods")
 
 # Neither an example nor making one up is timed: that depends on what else the machine does. Fixtures that are made once

@@ -15,7 +15,6 @@ from umbel.report import records
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 
-@pytest.mark.new_pythons
 def test_code_behaves_as_in_its_own_script(api: Api, cluster: Site, tmp_path: Path) -> None:
     """Covers worker processes with every start method, signal handlers, an event loop, and logging."""
     spec = {"app": {"client": "scripted:app"}, "rounds": {"total": 1, "timeoutSeconds": 300}, "metrics": []}

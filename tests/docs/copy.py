@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -14,7 +13,6 @@ from .text import ROOT, tracked
 
 PATIENCE = 900.0  # seconds for one command
 SCRIPTS = Path(sys.executable).parent
-PLAIN_CALL = re.compile(r"\.venv/bin/umbel((?: +(?:[\w./,=-]+|'[^']*'))+)")
 OUTER = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL")  # set by a make that runs the tests; a make in here must not see them
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if name not in OUTER},
@@ -34,10 +32,9 @@ def working_copy(folder: Path) -> Path:
 
 
 def shell(command: str, folder: Path) -> str:
-    """What a command printed; it has to end with 0. A plain call of `umbel` needs no shell, and so can be forked."""
-    plain = PLAIN_CALL.fullmatch(command)
+    """What a command printed; it has to end with 0."""
     ended = subprocess.run(
-        [SCRIPTS / "umbel", *shlex.split(plain[1])] if plain else ["bash", "-euo", "pipefail", "-c", command],
+        ["bash", "-euo", "pipefail", "-c", command],
         cwd=folder,
         env=ENVIRONMENT,
         stdin=subprocess.DEVNULL,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from commands import umbel
-from templates import alone, forked_scripts
+from templates import alone
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -37,5 +37,4 @@ def test_a_script_trains_alone_and_in_a_job(template: str, saved: str, tmp_path:
     own.write_text("\n".join(",".join(reversed(row)) for row in rows))  # the columns are found by their names
     alone(job, "--epochs", 1)
     assert list(job.glob(saved))
-    with forked_scripts():
-        learns(job)
+    learns(job)

@@ -118,7 +118,7 @@ class Processes:
         for process in self._started:
             with contextlib.suppress(psutil.Error):
                 root = psutil.Process(process.pid)
-                self._seen |= {p.pid: p for p in (root, *root.children(recursive=True)) if not _is_template(p)}
+                self._seen |= {p.pid: p for p in (root, *root.children(recursive=True))}
         return [p for p in self._seen.values() if _alive(p)]
 
     def workers(self) -> list[psutil.Process]:
@@ -133,14 +133,6 @@ class Processes:
                     process.kill()
         for started in self._started:
             started.wait()
-
-
-def _is_template(process: psutil.Process) -> bool:
-    """Whether this is a template of `preloaded`, whose command line is that of a fork server without arguments. It is
-    no part of the run, and the kernel kills it only once its parent has ended."""
-    with contextlib.suppress(psutil.Error):
-        return " ".join(process.cmdline()).rstrip().endswith(FORK_SERVER)
-    return False
 
 
 def _alive(process: psutil.Process) -> bool:

@@ -16,7 +16,7 @@ from umbel.wire import pki
 from .app.controlled import PATTERN
 from .harness import Run, manifest, wait_for
 
-pytestmark = [pytest.mark.process, pytest.mark.new_pythons]
+pytestmark = pytest.mark.process
 
 CANARY, HOST = "canary-zebra-7", "canary-host-okapi"
 SILOS = (CANARY, "silo-2", "silo-3", "silo-4")

@@ -13,7 +13,7 @@ from safetensors.numpy import load_file
 
 from .harness import Run, manifest, wait_for
 
-pytestmark = [pytest.mark.process, pytest.mark.new_pythons]
+pytestmark = pytest.mark.process
 
 SILOS = ("silo-1", "silo-2", "silo-3")
 ONE_ROUND = {

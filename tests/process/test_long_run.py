@@ -8,7 +8,7 @@ import pytest
 
 from .harness import Run, manifest
 
-pytestmark = [pytest.mark.process, pytest.mark.new_pythons]
+pytestmark = pytest.mark.process
 
 MIB = 2**20
 EARLY, LATE = 10, 30  # rounds; in between, a leak of one update a round would be 76 MiB

@@ -15,7 +15,6 @@ SCRIPTED = Path(__file__).parents[1] / "cluster/troubled/scripted.py"
 SILOS = ("silo-1", "silo-2", "silo-3", "silo-4")
 
 
-@pytest.mark.new_pythons
 def test_code_behaves_as_in_its_own_script(run: Run) -> None:
     """Covers worker processes with every start method, signal handlers, an event loop, logging, and `sys.exit`."""
     shutil.copy(SCRIPTED, run.job.parent)

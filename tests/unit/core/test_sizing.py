@@ -172,7 +172,6 @@ def test_the_manuals_table_has_these_numbers() -> None:
 
 @linux_only
 @pytest.mark.process
-@pytest.mark.new_pythons
 def test_real_processes_need_what_was_estimated() -> None:
     command = [sys.executable, ROOT / "benchmarks/needs.py", "--only", "FedAdam", "--megabytes", "60", "--json"]
     found = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)

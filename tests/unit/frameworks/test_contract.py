@@ -192,9 +192,11 @@ def test_rounds_equal_the_epochs_of_the_plain_script(name, tmp_path):
 
 def test_they_do_so_with_a_new_process_in_each_round(tmp_path):
     path = os.pathsep.join([str(Path(__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
-    command = [sys.executable, "-m", "frameworks.new_processes", str(ROUNDS)]
-    ended = subprocess.run(command, env=os.environ | {"PYTHONPATH": path}, capture_output=True, text=True, check=False)
-    assert ended.returncode == 0, ended.stderr
+    environment = os.environ | {"PYTHONPATH": path, "KERAS_BACKEND": "jax"}
+    for number in range(1, ROUNDS + 1):
+        command = [sys.executable, "-m", "frameworks.new_processes", str(number)]
+        ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+        assert ended.returncode == 0, ended.stderr
     for place, name in enumerate(IN_NEW_PROCESSES):
         model = silo_state.from_bytes((tmp_path / str(place) / "model").read_bytes())
         for tensor, values in plain(name).items():

@@ -15,7 +15,6 @@ from umbel.privacy import opacus
 
 
 @pytest.mark.frameworks
-@pytest.mark.new_pythons
 def test_noise_and_batches_are_secret_or_there_is_a_warning() -> None:
     """One process for all cases, since the protection lasts as long as its process, and torch is slow to import."""
     found = json.loads(subprocess.check_output([sys.executable, Path(__file__).with_name("dp_sgd.py")]))

@@ -142,7 +142,6 @@ def test_a_server_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_pat
 
 
 @pytest.mark.process
-@pytest.mark.new_pythons
 @pytest.mark.parametrize(
     ("more", "spool", "dtype"),
     [
@@ -166,7 +165,6 @@ async def test_a_result_gets_the_types_of_an_app_that_the_server_can_afford(
 
 
 @pytest.mark.frameworks
-@pytest.mark.new_pythons
 async def test_with_the_spool_a_result_is_compared_with_a_module_that_would_not_fit(tmp_path: Path) -> None:
     save_file({"weight": np.ones((2, 2), "float32")}, tmp_path / "model.safetensors", {"buffers": "[]"})
     job = spooled(resolve(load(manifest(tmp_path, "gibibyte", GIBIBYTE))))
