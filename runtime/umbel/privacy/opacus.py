@@ -49,6 +49,11 @@ def protect(tell: Callable[[str], object]) -> None:
             protection.apply(sys.modules[name])
 
 
+def warn_of_simulation(tell: Callable[[str], object]) -> None:
+    """In a simulated script, Opacus follows the seed. ``tell`` gets a warning once this process imports it."""
+    sys.meta_path.insert(0, AfterImport(("opacus",), lambda _: tell(SIMULATED)))
+
+
 def simulation_warnings(folder: str) -> list[str]:
     """Returns a warning if a loaded module of the job's folder has imported Opacus, or a name from it."""
     if "opacus" not in sys.modules:

@@ -24,7 +24,7 @@ class ScriptedSilos(OneByOne):
     """The silos of the manifest, each with its running script. Their output goes to their state directories."""
 
     def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
-        app.logged = True
+        app.simulated = True
         super().__init__(app, plan, job)
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
 

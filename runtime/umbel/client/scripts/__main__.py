@@ -17,6 +17,7 @@ from umbel.client.environment import workdir
 from umbel.common import lifeline
 from umbel.common.failure import CODE, Failure
 from umbel.errors import described, place_of
+from umbel.privacy import opacus
 from umbel.script.evaluating import EvaluatingRun
 from umbel.script.messages import EndedBadly
 from umbel.script.run import ScriptRun
@@ -35,12 +36,13 @@ def main() -> int:
     lifeline.hold()
     os.set_inheritable(descriptor := int(sys.argv[1]), False)
     connection = Connection(descriptor)
-    sys.argv, paths, seed, directory, script._declared, script._role, place = connection.recv()
+    sys.argv, paths, seed, directory, script._declared, script._role, place, simulated = connection.recv()
     file, silo = sys.argv[0], SiloLink(connection)
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
     ending_signal = _record_signals()
+    _prepare_opacus(silo, simulated)
     try:
         if place:
             from umbel.script.ranks import RankLink  # imports torch
@@ -63,6 +65,18 @@ def main() -> int:
         return 1
     run.end()
     return 0
+
+
+def _prepare_opacus(silo: SiloLink, simulated: bool) -> None:
+    """The script is seeded alike in all silos, and from a public seed. Noise that follows it would protect nobody."""
+
+    def tell(warning: str) -> None:
+        silo.remark(warning, warning)
+
+    if simulated:
+        opacus.warn_of_simulation(tell)
+    else:
+        opacus.protect(tell)
 
 
 def _record_signals() -> Callable[[], str]:

@@ -39,7 +39,7 @@ class ScriptClient(Client):
         Unsuitable: The script is in none of these.
     """
 
-    logged = False  # the script's output goes to a file in the silo's state directory
+    simulated = False  # see `ScriptProcess`
     restarts = False  # for a trial: the script is started again after each training
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -52,7 +52,7 @@ class ScriptClient(Client):
         self._folder = Path(found).absolute()
         self._process: ScriptProcess | None = None
         self._started: LoopReached | None = None
-        self._untold: tuple[Remark, ...] = ()  # those of an evaluation are passed on with the next training
+        self._untold: tuple[Remark, ...] = ()  # those of the start and of an evaluation go with the next training
         self._version = -1  # the newest one that the process has got
         self._resumed = False
         self._first_private: dict[str, Any] = {}  # as the script has made them, until a round of it is committed
@@ -125,12 +125,13 @@ class ScriptClient(Client):
         version = ctx.round - (task.kind == "train")
         if version < self._version:  # the server has gone back to an earlier checkpoint
             self.close()
-        ctx._progress.remarks, self._untold = self._untold, ()
         saved = {SAVED: ctx.state[SAVED]} if self._version < 0 and SAVED in ctx.state else {}
         if saved and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()
         try:
             process = self._running(ctx, saved)
+            ctx._progress.remarks = self._untold
+            self._untold = ()
             if self._version < 0:
                 _check_layout(process.started, parameters)
                 _check_frozen(process.started, dict(ctx._job.model.frozen))
@@ -163,6 +164,7 @@ class ScriptClient(Client):
                 raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
             self._process = self._start(ctx.dataset.path or Path(), ctx, ctx.state_dir, saved)
             self._started = self._process.started
+            self._untold += self._process.remarks
         return self._process
 
     def _start(
@@ -175,7 +177,7 @@ class ScriptClient(Client):
             self._paths,
             ctx.seed,
             folder and folder.absolute(),
-            logged=self.logged,
+            simulated=self.simulated,
             data=ctx.data,
             role=ctx.role,
             saved=saved,

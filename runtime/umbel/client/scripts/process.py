@@ -46,7 +46,7 @@ class ScriptProcess:
         command: The script's file, and its arguments.
         paths: Folders for its import path.
         folder: Where its working directory is. With None, all that it writes is thrown away, unless it fails.
-        logged: Its output goes to a file in that folder.
+        simulated: Its output goes to a file in that folder, and the noise of Opacus follows the seed.
         data: What `umbel.script.data` returns.
         role: What `umbel.script.role` returns.
         saved: The checkpoint, by any name, if there is one for a trainer to resume from.
@@ -60,7 +60,7 @@ class ScriptProcess:
         seed: int,
         folder: Path | None,
         *,
-        logged: bool = False,
+        simulated: bool = False,
         data: DataNames = NO_NAMES,
         role: str = "Train",
         saved: Mapping[str, Any] | None = None,
@@ -70,10 +70,10 @@ class ScriptProcess:
         self.saved = bytearray()  # the checkpoint that came with the last answer
         self._name = os.path.basename(command[0])
         self._failed = threading.Event()
-        self._has_terminal = folder is not None and not logged and os.isatty(0)  # as with `umbel run --silo`
+        self._has_terminal = folder is not None and not simulated and os.isatty(0)  # as with `umbel run --silo`
         held = contextlib.ExitStack()
         self.close = weakref.finalize(self, held.close)
-        output = held.enter_context((folder / LOG).open("ab")) if folder and logged else None
+        output = held.enter_context((folder / LOG).open("ab")) if folder and simulated else None
         errors = output if folder else held.enter_context(_shown_on_failure(self._failed))
         own = folder or Path(held.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
         directory = held.enter_context(workdir.for_child(own, shared=folder is not None, alone=not place))
@@ -90,10 +90,12 @@ class ScriptProcess:
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
-        request = (list(command), list(paths), seed, directory, data, role, place)
-        started = self._serve(request, {CHECKPOINT: saved or {}}, lambda *_: None, Progress())
+        request = (list(command), list(paths), seed, directory, data, role, place, simulated)
+        starting = Progress()
+        started = self._serve(request, {CHECKPOINT: saved or {}}, lambda *_: None, starting)
         assert isinstance(started, LoopReached)
         self.started = started
+        self.remarks = starting.remarks  # those from before its loop
 
     def ask(
         self,

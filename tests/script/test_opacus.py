@@ -1,0 +1,39 @@
+"""All silos seed a script alike, and from a public seed. Opacus must not follow that seed, or Umbel must say so."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+from commands import umbel
+
+from .study import Study, result
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
+
+
+def printed_by(command: str, study: Study, *arguments: str) -> str:
+    manifest = study.manifest("with_opacus.py", *arguments)
+    return " ".join(umbel(command, manifest, "--out", study.folder / "run").split())
+
+
+def test_each_silo_draws_its_own_noise_and_batches(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0, 0])
+    assert "NOT PRIVATE" not in printed_by("run", study)
+    one, other = (result(study.folder / "run/silos" / silo) for silo in study.data)
+    assert abs(np.corrcoef(one["noise"], other["noise"])[0, 1]) < 0.05
+    assert np.std(one["noise"]) == pytest.approx(2.0 * 3.0 / 100, rel=0.04), "multiplier × clip ÷ batch size"
+    assert one["rows"].tolist() != other["rows"].tolist()
+
+
+def test_a_step_without_a_secret_batch_is_not_private(tmp_path: Path) -> None:
+    printed = printed_by("run", Study(tmp_path, [0]), "--own-loader")
+    assert "NOT PRIVATE: the epsilon that Opacus reports does not hold, since a step was taken" in printed
+
+
+def test_a_simulation_follows_the_seed_and_says_so(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0, 0])
+    assert "NOT PRIVATE: a simulation draws the noise of Opacus from the job's seed" in printed_by("simulate", study)
+    one, other = (np.load(path)["noise"] for path in (study.folder / "run").rglob("result.npz"))
+    assert one.tolist() == other.tolist()
