@@ -4,8 +4,10 @@ kind: FederatedJob
 metadata: {name: demo-training}
 spec:
   app:
-    client: client:app
-    config: {learningRate: 0.3}
+    script: train.py
+    args: ["{data}"]
+    sample: sample.csv  # made-up rows, from which the server gets the initial model
+  privacy: {secureAggregation: Quorum}
   rounds: {total: 20, timeoutSeconds: 60}
   metrics:
     - {name: accuracy, min: 0, max: 1}

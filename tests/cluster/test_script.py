@@ -1,4 +1,4 @@
-"""A script gives the same model in pods as under `umbel run`."""
+"""A script gives the same model in pods as under `umbel run`, in a study with a test silo and results by silo."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from .federation import TROUBLED, Federation, unasked
 
 pytestmark = pytest.mark.cluster
 
-SILOS = ("silo-1", "silo-3")  # one in each cluster
+ROLES = {"silo-1": "Train", "silo-3": "Train", "silo-2": "Evaluate"}  # one that trains is in each cluster
+SILOS = tuple(ROLES)
 APP = {"script": "line.py", "args": ["{data}"], "sample": "sample.csv"}
 ROWS = {silo: "".join(f"{i / (20 * n)},{i / 20}\n" for i in range(20 * n)) for n, silo in enumerate(SILOS, 1)}
 SPEC = {
-    "silos": [{"name": silo, "dataset": silo} for silo in SILOS],
-    "rounds": {"quorum": len(SILOS), "timeoutSeconds": 300},
-    "privacy": {"minCohort": len(SILOS), "allowSmallCohort": True},
+    "silos": [{"name": silo, "dataset": silo, "role": role} for silo, role in ROLES.items()],
+    "rounds": {"quorum": 2, "timeoutSeconds": 300},
+    "privacy": {"minCohort": 2, "allowSmallCohort": True},
+    "results": {"bySilo": True},
 }
 
 
@@ -37,7 +39,8 @@ def run_locally(folder: Path) -> umbel.Run:
 
 def site(silo: str, image: str) -> dict[str, object]:
     dataset = {"volumeClaim": f"rows-of-{silo}", "subPath": "rows.csv"}
-    return {"policy": {**unasked(image), "scripts": ["line.py {data}"]}, "datasets": {silo: dataset}}
+    policy = {**unasked(image), "scripts": ["line.py {data}"], "privacy": {"minCohort": 2, "allowResultsBySilo": True}}
+    return {"policy": policy, "datasets": {silo: dataset}}
 
 
 def test_a_script_gives_the_model_of_a_local_run(federation: Federation, troubled: str, tmp_path: Path) -> None:

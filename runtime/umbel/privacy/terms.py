@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.manifest.merging import PREPARATION_KEY, merge
 from umbel.privacy import counts
 from umbel.privacy.budget import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
@@ -168,6 +169,16 @@ class JobTerms:
         )
 
     @classmethod
+    def for_agents(cls, job: FederatedJob) -> JobTerms:
+        """Returns the terms that a hub sends. These have a script's command line as their ``client``.
+
+        A script's arguments are its settings. Under secure aggregation the silos sign the terms, so the hub cannot give
+        one silo other arguments than its peers. Clients that read the manifest themselves sign the terms of `of`, as
+        they have since 0.4.0.
+        """
+        return replace(cls.of(job), client=job.spec.app.reference)
+
+    @classmethod
     def from_text(cls, text: str) -> JobTerms:
         """Raises ValueError, also for terms of a later version: a field that is ignored would not be enforced."""
         try:
@@ -183,6 +194,10 @@ class JobTerms:
             return self
         own, test = ({silo: given[silo]} if silo in given else {} for given in (self.silos, self.test_silos or {}))
         return replace(self, silos=own, test_silos=test or None)
+
+    @property
+    def has_script(self) -> bool:
+        return self.client == STAND_IN or ScriptCommand.of(self.client) is not None
 
     def only_evaluates(self, silo: str) -> bool:
         return silo in (self.test_silos or ())

@@ -130,7 +130,7 @@ def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
         url=None,
         bundle="",
         certificate=None,
-        terms=JobTerms.of(job).for_silo(site.silo).text if needs_terms(job) else "",
+        terms=JobTerms.for_agents(job).for_silo(site.silo).text if needs_terms(job) else "",
         continues={"name": job.spec.continue_from, "uid": "unknown"} if job.spec.continue_from else None,
         annotations=job.metadata.annotations,
     )

@@ -127,7 +127,7 @@ def _clients(view: JobView) -> Iterator[Object]:
     """Yields the FederatedClients once the server has an address, so that each is written only once. A load balancer
     may take minutes to get one; then they are written earlier, and silos can ask for certificates meanwhile."""
     slow = view.job.spec.server.expose.type in ("LoadBalancer", "Gateway")
-    terms = JobTerms.of(view.job) if needs_terms(view.job) else None
+    terms = JobTerms.for_agents(view.job) if needs_terms(view.job) else None
     waits, turn = view.stage.waits, view.admission.turn if view.admission else None
     for silo in view.silos:
         if not silo.present or not (view.url or slow):

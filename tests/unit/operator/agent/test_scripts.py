@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
+from manifests import silo_entries
 from unit.operator.agent.silo import IMAGE, UNASKED, client, site_file
+from unit.operator.hub.world import SILOS, World
 
 from umbel.common.script_command import STAND_IN
+from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.policy import decide
 
@@ -49,3 +53,44 @@ def test_an_approval_shows_the_arguments_and_counts_for_no_others() -> None:
 def test_what_no_manifest_can_ask_for_is_not_read(script: str) -> None:
     with pytest.raises(ValueError, match="script"):
         with_script(script)
+
+
+MASKS = {"privacy": {"secureAggregation": "Quorum"}}
+WITH_TERMS = {
+    "secure aggregation": MASKS,
+    "preparation": {"prepare": {"scaling": True}, "data": {"features": ["age"]}},
+    "results by silo": {"results": {"bySilo": True}},
+    "test silo": {
+        "silos": [*silo_entries(SILOS[:3], "digits"), {"name": SILOS[3], "dataset": "digits", "role": "Evaluate"}],
+        "results": {"bySilo": True},
+    },
+    "spool": {"server": {"spool": "Encrypted"}},
+}
+
+
+def sent_by_the_hub(spec: dict[str, Any], *arguments: str) -> list[federatedclient.FederatedClient]:
+    app = {"image": IMAGE, "script": "train.py", "args": ["--data", "{data}", *arguments], "sample": "rows.csv"}
+    world = World(app=app, rounds={"total": 3}, **spec)
+    world.settle()
+    assert len(world.clients) == len(SILOS)
+    return [federatedclient.read(obj) for obj in world.clients.values()]
+
+
+def verdict(request: federatedclient.FederatedClient) -> tuple[str, str]:
+    policy = {"images": ["*"], **UNASKED, "scripts": ["train.py *"], "privacy": {"allowResultsBySilo": True}}
+    decision = decide(request, site_file(silo=request.silo, policy=policy, datasets={"digits": {}}), {})
+    return decision.reason, decision.detail
+
+
+@pytest.mark.parametrize("spec", WITH_TERMS.values(), ids=WITH_TERMS)
+def test_agents_accept_a_script_whose_job_has_terms(spec: dict[str, Any]) -> None:
+    for request in sent_by_the_hub(spec):
+        assert request.terms
+        assert verdict(request) == ("PolicyAllows", "the policy approves automatically")
+
+
+def test_a_silo_does_not_sign_the_terms_of_peers_with_other_arguments() -> None:
+    """With a learning rate of 0 in all other silos, the sum would be one silo's update."""
+    training, *_ = sent_by_the_hub(MASKS, "--rate=0.1")
+    idle, *_ = sent_by_the_hub(MASKS, "--rate=0")
+    assert verdict(replace(idle, terms=training.terms)) == ("InvalidTerms", "client")
