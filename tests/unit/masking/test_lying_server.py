@@ -190,6 +190,17 @@ def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -
         silos["a"].upload()
 
 
+@pytest.mark.parametrize(("survivors", "is_confirmed"), [(SILOS, True), ("abcde", False)])
+def test_a_later_round_over_the_same_model_needs_the_same_survivors(silos, survivors: str, is_confirmed: bool) -> None:
+    """Otherwise the server could send one model twice, and take the difference of the sums for the update of f."""
+    until_uploaded(silos)
+    signatures = confirmed(silos, "abcd", SILOS)
+    assert silos["a"].tell(signatures=signatures).reveal.of
+    until_uploaded(silos, context(round=2))
+    answer = silos["a"].tell(survivors=pb.Names(names=survivors))
+    assert bool(answer.confirm) == is_confirmed
+
+
 LIES = {
     "spec.privacy.secureAggregation": lambda it: it.ClearField("features"),
     "spec.privacy.differentialPrivacy": lambda it: setattr(it, "noise_json", "{}"),

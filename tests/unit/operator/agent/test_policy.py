@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -118,6 +119,13 @@ def test_a_tag_is_refused_unless_the_policy_allows_tags(image: str, expected: st
     app = {"image": image, "client": "ct.client:app"}
     assert reason(site={"policy": {"images": ["*"], **UNASKED}}, app=app) == expected
     assert reason({"requireDigest": False}, app=app) == ALLOWED
+
+
+@pytest.mark.parametrize("rest", ["/other:latest", ":latest", "0"])
+def test_a_digest_pins_an_image_only_at_the_end_of_its_name(rest: str) -> None:
+    """The schema refuses such names too. The policy must not rely on that, since it also decides on stored requests."""
+    request = replace(client(), image=IMAGE + rest)
+    assert decide(request, site_file(policy={"images": ["*"], **UNASKED}), {}).reason == "ImageNotPinned"
 
 
 @pytest.mark.parametrize(

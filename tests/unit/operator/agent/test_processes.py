@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tiers import linux_only
+from needs import linux_only
 from unit.operator.agent.bench import FINAL, Crash, Machine
 from unit.operator.agent.silo import client, site_file
 

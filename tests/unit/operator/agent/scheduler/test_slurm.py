@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 from umbel_operator.agent.backends.slurm.scheduler.base import OutcomeUnknown, Rejected, Unavailable
 from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
