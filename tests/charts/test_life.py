@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import subprocess
-import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +12,7 @@ import pytest
 import yaml
 from cluster.federation import TROUBLED
 from clusters import borrowed
+from released.releases import RELEASES, taken_from
 from umbel_cluster import charts, images
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.tools import ClusterError
@@ -24,7 +23,6 @@ from .terminal import Terminal
 
 pytestmark = pytest.mark.cluster
 
-RELEASED = "1e9b297"  # 0.1.0
 KEEPING = "--reset-then-reuse-values"  # as docs/upgrading.md has it
 NAMESPACED = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,pvc"
 BY_KUBERNETES = {"ConfigMap/kube-root-ca.crt", "ServiceAccount/default"}
@@ -41,23 +39,21 @@ def whole(node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Installed:
     """A hub and three silos, as the last release has installed them."""
     folder = tmp_path_factory.mktemp("installed")
     made, released = Installed(node, folder), last_release(folder)
-    if released != ROOT:
-        version = yaml.safe_load((released / "helm/umbel-hub/Chart.yaml").read_text())["appVersion"]
-        node.import_image(images.earlier_control(released, version))
+    version = yaml.safe_load((released / "helm/umbel-hub/Chart.yaml").read_text())["appVersion"]
+    assert version != images.VERSION, "the release's image would replace this tree's; raise the project's version"
+    node.import_image(images.earlier_control(released, version))
     made.install_hub(chart=released / "helm/umbel-hub")
     at_once(lambda silo: made.install_silo(silo, chart=released / "helm/umbel-silo"))
     return made
 
 
 def last_release(folder: Path) -> Path:
-    """Returns the sources of the last release; this tree in a copy without that history."""
-    parts = ("helm", "runtime", "operator", "pyproject.toml", "README.md", "LICENSE")
-    archive = ["git", "archive", "--format=tar", f"--output={folder}/release.tar", RELEASED, *parts]
-    if subprocess.run(archive, cwd=ROOT, capture_output=True).returncode:
-        warnings.warn(f"git has no commit {RELEASED}, so the upgrade starts from this tree", stacklevel=1)
-        return ROOT
-    subprocess.run(["tar", "--extract", "--one-top-level", "--file=release.tar"], cwd=folder, check=True)
-    return folder / "release"
+    """Returns the sources of the last release."""
+    sources = folder / "release"
+    sources.mkdir()
+    for part in ("helm", "runtime", "operator", "pyproject.toml", "README.md", "LICENSE"):
+        taken_from(RELEASES[-1], part, sources)
+    return sources
 
 
 @pytest.fixture

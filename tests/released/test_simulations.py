@@ -1,6 +1,6 @@
 """A simulation that was stopped under an earlier release goes on under today's.
 
-Each archive has a job, its run as it was stopped in round 5 of 8, and what its release made of it without the
+Each archive has a job, its run as it was stopped midway, and what its release made of it without the
 interruption. Those in `simulations` are named after the format of their checkpoint. A new format adds its own.
 """
 
@@ -21,6 +21,7 @@ from umbel.simulation.snapshot import FORMAT
 from .releases import HERE, files, unpacked
 
 SAMPLES = sorted(HERE.glob("simulations/*.tar.gz"))
+OF_RELEASES = sorted(HERE.glob("*/stopped-simulation-with-checkpoint.tar.gz"))
 COUNTS = ("round", "attempt", "outcome", "started", "invited", "full", "lost", "best")
 
 
@@ -40,7 +41,8 @@ def resume_and_compare(file: Path, folder: Path) -> None:
         assert found.keys() == expected.keys()
         for tensor, array in expected.items():
             np.testing.assert_allclose(found[tensor], array, rtol=1e-6, err_msg=tensor)
-    assert counts(run / "server/state/history.jsonl") == counts(folder / "expected/history.jsonl")
+    if (history := folder / "expected/history.jsonl").exists():  # the archive of dbb244ad has only the models
+        assert counts(run / "server/state/history.jsonl") == counts(history)
     assert not (run / "server/state/simulation").exists()
 
 
@@ -55,7 +57,7 @@ def test_with_a_pickle_the_rounds_are_repeated(file: Path, tmp_path: Path, capsy
     assert "repeats its rounds from round 1, because its checkpoint is from a release before 0.4.0" in said
 
 
-@pytest.mark.parametrize("file", SAMPLES, ids=lambda file: file.name)
+@pytest.mark.parametrize("file", [*SAMPLES, *OF_RELEASES], ids=lambda file: str(file.relative_to(HERE)))
 def test_a_checkpoint_goes_on(file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     resume_and_compare(file, tmp_path)
     assert "repeats" not in "".join(capsys.readouterr())

@@ -45,7 +45,8 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
 @files("stopped-run-with-results*.tar.gz")
 def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path: Path) -> None:
     """With a buffer, a private tensor and a best model; from 7df7c50 on also with SCAFFOLD and secure aggregation.
-    The run with torch has an optimizer, a scheduler and a counter in each silo, and a server that spools.
+    The run with torch has an optimizer, a scheduler and a counter in each silo, and a server that spools. The
+    script has the objects of its `keep`, and its random generators.
 
     1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """

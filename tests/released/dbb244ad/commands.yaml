@@ -1,0 +1,18 @@
+# Commands and options that this release added.
+- line: run job.yaml --dry-run --try-restart
+- line: run job.yaml --output run/
+- line: simulate job.yaml --dry-run --rounds 3 -o run/
+- line: status ct --wait --all -n research --context hub
+- line: logs ct -n research --pod-label team=research
+- line: model list -A
+- line: model remove ct -n research
+- line: model get ct --out ct.safetensors
+- line: silo ls --context hub
+- line: silo rm hospital-a
+- line: silo invite hospital-a --out bundle.txt
+- line: client --server grpcs://hub:8443 --tls tls/ --state state/ --client a:b --dataset d --share-exceptions
+- line: agent approve research/ct --site site.yaml --jobs 5 --until 2027-06-30 --vary seed
+- line: agent series --site site.yaml --revoke ct
+- line: agent metrics research/ct --site site.yaml
+- line: agent check --site site.yaml --state-dir state/
+- line: hub uninstall --yes --context hub
