@@ -1,12 +1,11 @@
 # Every target sets up what it needs and may be called again at any time.
-.PHONY: help run test test-frameworks test-system test-fast test-lowest test-lowest-short test-newest test-oldest
+.PHONY: help run test-all test-frameworks test-system test-fast test-lowest test-lowest-short test-newest lint-quick
 .PHONY: lint lint-elsewhere bench bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
 .PHONY: demo demo-down demo-programs
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
 
 PY := .venv/bin/python
-PARALLEL := -n auto --maxprocesses 6 --dist worksteal
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo -E)
 export OMP_NUM_THREADS := 1
 export OPENBLAS_NUM_THREADS := 1
@@ -42,48 +41,128 @@ demo-programs:
 	@hack/setup-system $(if $(call given,KUBECONFIG)$(call given,REGISTRY),demo-images,demo)
 
 system-programs:
-	@hack/setup-system tests
+	@hack/setup-system tests $(firstword $(MAKECMDGOALS))
 
 run: .venv/.run  ## set up, then ten silos train on handwritten digits over mutual TLS
 	.venv/bin/umbel run examples/digits/job.yaml
 
-test: lint  ## lint, types, layers, unit tests and a few whole jobs; needs no root and no torch
-	$(PY) -m pytest --tier basic $(PARALLEL)
+# ---- Tests. CONTRIBUTING.md says which parts to run after which change. TESTS=... passes more options to pytest.
 
-test-frameworks: .venv/.frameworks  ## torch and the other frameworks, and the other whole jobs; no root, but 7 GB
-	$(PY) -m pytest --tier frameworks -n $(or $(UMBEL_TEST_WORKERS),3) --dist worksteal --durations=25
+SYSTEM := (api or cluster or slurm or system)
+LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
+WITH_TORCH := frameworks and not essential and not $(SYSTEM)
+SLOW := tests/reference tests/wire $(addprefix tests/unit/,analytics faults operator/promises simulation tables)
+SMOKE := tests/script tests/test_parts.py
+ADAPTERS := tests/unit/frameworks tests/flower
+INSTALL := tests/charts $(patsubst %,tests/cluster/test_%.py,demo entrance release)
+except = tests $(addprefix --ignore=,$(1))
 
-test-system: system-programs .venv/.frameworks  ## Kubernetes, Slurm, Prometheus, C; needs root, and asks before it installs them
-	hack/tests $(PASSES)
+# The parts. tests/test_parts.py checks that every test is in exactly one.
+PART_quick      := $(call except,$(SLOW)) -m "$(LIGHT)"
+PART_slow       := $(SLOW) -m "$(LIGHT)"
+PART_smoke      := $(SMOKE) -m "frameworks and essential"
+PART_released   := tests/released -m "not ($(LIGHT)) and not $(SYSTEM)"
+PART_jobs       := $(call except,tests/released) -m "process and not essential and not frameworks and not $(SYSTEM)"
+PART_torch      := $(call except,tests/released $(ADAPTERS)) -m "$(WITH_TORCH)"
+PART_adapters   := $(ADAPTERS) -m "$(WITH_TORCH)"
+PART_api        := $(call except,tests/monitoring) -m "(api or system) and not slurm and not cluster"
+PART_monitoring := tests/monitoring -m "api or system"
+PART_slurm      := tests/agent tests/slurm -m "slurm and not cluster"
+PART_cluster    := tests/cluster tests/slurm $(addprefix --ignore=,$(INSTALL)) -m cluster
+PART_install    := $(INSTALL) -m cluster
+
+IN_CI := test test-slow test-smoke test-released
+FRAMEWORK_PARTS := test-jobs test-torch test-adapters
+SYSTEM_PARTS := test-api test-monitoring test-slurm test-cluster test-install
+VERSION_PARTS := test-versions test-oldest
+.PHONY: $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
+
+PYTEST = $(PY) -m pytest --durations=10 $(TESTS)
+PARALLEL := -n auto --maxprocesses 6 --dist worksteal
+# Tests of whole jobs often wait for other processes, so two workers would not keep two processors busy.
+THREE_WORKERS := -n 3 --dist worksteal
+
+test: lint-quick  ## ruff, the layers, the quick tests and a few whole jobs; needs no root and no torch
+	$(PYTEST) $(PARALLEL) $(PART_quick)
+
+test-all:  ## the linters, and each of the following parts; takes hours, and needs root
+	@hack/tests lint $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
+
+test-slow: .venv/.test  ## part: the NumPy reference, simulations, analyses, tables, injected faults and the protocol
+	$(PYTEST) $(PARALLEL) $(PART_slow)
+
+test-smoke: .venv/.frameworks  ## part: a few whole jobs with torch
+	$(PYTEST) $(PARALLEL) $(PART_smoke)
+
+test-released: .venv/.frameworks  ## part: the stored runs, names, servers and clients of earlier releases
+	$(PYTEST) $(PARALLEL) $(PART_released)
+
+test-jobs: .venv/.frameworks  ## part: jobs in real processes, the transports, and the manual's commands
+	$(PYTEST) $(THREE_WORKERS) $(PART_jobs)
+
+test-torch: .venv/.frameworks  ## part: scripts, examples and DP-SGD with torch and the other frameworks
+	$(PYTEST) $(THREE_WORKERS) $(PART_torch)
+
+test-adapters: .venv/.frameworks  ## part: `federate` for each framework, and Flower's apps
+	$(PYTEST) $(PARALLEL) $(PART_adapters)
+
+test-api: system-programs .venv/.frameworks  ## part: operator, agents and charts against an API server; proxies; C
+	$(PYTEST) $(THREE_WORKERS) $(PART_api)
+
+# The tests of each of the next parts that has no workers share a fixture that takes minutes.
+test-monitoring: system-programs .venv/.frameworks  ## part: alerts and dashboards, with a real Prometheus
+	$(PYTEST) $(PART_monitoring)
+
+test-slurm: system-programs .venv/.frameworks  ## part: silos on Slurm and Grid Engine
+	$(PYTEST) $(THREE_WORKERS) $(PART_slurm)
+
+test-cluster: system-programs .venv/.frameworks  ## part: jobs in pods, on two real clusters
+	$(SUDO) $(PYTEST) $(PART_cluster)
+
+test-install: system-programs .venv/.frameworks  ## part: Helm on real nodes: install, upgrade, the entrance, the demo
+	$(SUDO) $(PYTEST) $(PART_install)
+
+test-versions:  ## part: lint-elsewhere, test-lowest and test-newest
+	@hack/tests lint-elsewhere test-lowest test-newest
+
+test-oldest: system-programs .venv/.frameworks  ## part: tests/api on the oldest supported Kubernetes, which is built first
+	UMBEL_KUBERNETES=oldest $(PYTEST) $(THREE_WORKERS) tests/api
+
+test-frameworks:  ## the parts smoke, released, jobs, torch and adapters; no root, but 7 GB
+	@hack/tests test-smoke test-released $(FRAMEWORK_PARTS)
+
+test-system:  ## the parts api, monitoring, slurm, cluster and install; needs root, and asks before it installs programs
+	@hack/tests $(SYSTEM_PARTS)
 
 test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes
-	$(PY) -m pytest --tier basic $(PARALLEL) -m "not process"
+	$(PYTEST) $(PARALLEL) $(call except,$(SLOW)) -m "$(LIGHT) and not process"
 
-test-lowest:  ## the tests of `make test` with the lowest declared versions; TESTS=... selects some
+test-lowest:  ## the tests of test and test-slow with the lowest declared versions; TESTS=... selects some
 	@hack/setup lowest
-	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) -m "not pinned" $(TESTS)
+	build/lowest/bin/python -m pytest $(PARALLEL) -m "$(LIGHT) and not pinned" $(TESTS)
 
 test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/tables tests/wire tests/process tests/examples
-test-lowest-short: test-lowest  ## the part of it that CI runs: the command line, the formats and a few whole jobs
+test-lowest-short: test-lowest  ## a short form of it: the command line, the formats and a few whole jobs
 
-test-newest:  ## the tests of `make test` with the newest dependencies, on the newest Python that is installed
+test-newest:  ## the same tests with the newest dependencies, on the newest Python that is installed
 	@hack/setup newest
-	build/newest/bin/python -m pytest --tier basic $(PARALLEL) -m "not pinned" $(TESTS)
+	build/newest/bin/python -m pytest $(PARALLEL) -m "$(LIGHT) and not pinned" $(TESTS)
 
-test-oldest: system-programs .venv/.frameworks  ## the tests of the API on the oldest supported Kubernetes, which is built first
-	UMBEL_KUBERNETES=oldest $(PY) -m pytest tests/api
-
-lint: .venv/.test  ## ruff, mypy --strict, import-linter
+lint-quick: .venv/.test
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
-	.venv/bin/mypy
 	.venv/bin/lint-imports
+
+lint: lint-quick  ## ruff, import-linter, mypy --strict
+	.venv/bin/mypy
 
 NEWEST_PYTHON := 3.14
 
 lint-elsewhere: .venv/.test  ## mypy as on the newest Python and on macOS, neither of which has to be here
 	@hack/setup elsewhere $(NEWEST_PYTHON)
 	.venv/bin/mypy --python-version $(NEWEST_PYTHON) --platform darwin --python-executable build/elsewhere/bin/python
+
+# ---- Benchmarks, generated files, releases and clusters
 
 bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations, as docs/reference/performance.md explains
 	$(PY) benchmarks/rounds.py

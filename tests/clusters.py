@@ -14,12 +14,17 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from umbel_cluster import cluster, images
+from umbel_cluster import cluster, images, supervisor
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.rest import UMBEL
 
 # The kinds that an installation leaves outside its own namespaces: in `default`, or in none.
 KINDS = "ns,crd,clusterrole,clusterrolebinding,sts,pod,svc,cm,secret,sa,role,rolebinding,netpol,pvc"
+
+
+def pytest_configure() -> None:
+    """No cluster outlives a run that is killed, not even one that a test has started by `make demo`."""
+    os.environ[supervisor.OWNER] = str(os.getpid())
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
@@ -42,7 +47,7 @@ def cluster_b() -> Iterator[Cluster]:
 def running(name: str) -> Iterator[Cluster]:
     name = f"test-{os.getpid()}-{name}"  # another checkout's tests may run at the same time
     try:
-        started = cluster.up(name, mortal=True)
+        started = cluster.up(name)
         with started.client.keeping_connections():
             yield started
     finally:

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from umbel_cluster.api import Api, serving
 
-pytest_plugins = ["clusters", "tiers"]
+pytest_plugins = ["clusters", "selection"]
 pytest.register_assert_rewrite("tests.cluster.pods")
 
 # Neither an example nor making one up is timed: that depends on what else the machine does. Fixtures that are made once
@@ -34,7 +34,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """CI shows a failure at once, because a run that reaches its time limit never prints its summary."""
+    """CI shows a failure at once, because a run that is cut off never prints its summary."""
     if report.failed and os.environ.get("CI") and "PYTEST_XDIST_WORKER" not in os.environ:
         print(f"\nFAILED {report.nodeid}", *report.longreprtext.splitlines()[-20:], sep="\n", flush=True)
 

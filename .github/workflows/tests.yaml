@@ -1,4 +1,4 @@
-# The three tiers of tests, as CONTRIBUTING.md describes them. This workflow has never run: actionlint has checked it.
+# The parts of `make test-all`, side by side. This workflow has never run: actionlint has checked it.
 name: tests
 
 on:
@@ -20,23 +20,19 @@ env:
   PYTHON: python # that of setup-python, not the system's
 
 jobs:
-  basic:
+  light:
     name: make ${{ matrix.target }}, ${{ matrix.os }}, Python ${{ matrix.python }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 40
-    # A new version of a dependency is news, and no reason to block a change or a release.
-    continue-on-error: ${{ matrix.target == 'test-newest' }}
     strategy:
       fail-fast: false
       matrix:
+        target: [lint, test, test-slow]
+        os: [ubuntu-24.04]
+        python: ["3.11", "3.12", "3.13", "3.14"]
         include:
-          - {target: test, os: ubuntu-24.04, python: "3.11"}
-          - {target: test, os: ubuntu-24.04, python: "3.12"}
-          - {target: test, os: ubuntu-24.04, python: "3.13"}
-          - {target: test, os: ubuntu-24.04, python: "3.14"}
           - {target: test, os: macos-15, python: "3.13"}
-          - {target: test-lowest, os: ubuntu-24.04, python: "3.11"}
-          - {target: test-newest, os: ubuntu-24.04, python: "3.x"}
+          - {target: test-slow, os: macos-15, python: "3.13"}
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
@@ -45,21 +41,47 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: .ci/leaves-nothing make ${{ matrix.target }}
 
+  versions:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    # A new version of a dependency is news, and no reason to block a change or a release.
+    continue-on-error: ${{ matrix.target == 'test-newest' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [lint-elsewhere, test-lowest, test-newest]
+    steps:
+      - uses: actions/checkout@v5
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.target == 'test-newest' && '3.x' || '3.11' }}
+      - run: .ci/leaves-nothing make ${{ matrix.target }}
+
   frameworks:
-    name: make test-frameworks
+    name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-smoke, test-released, test-jobs, test-torch, test-adapters]
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
-      - run: .ci/leaves-nothing make test-frameworks
+      - run: .ci/leaves-nothing make ${{ matrix.target }}
 
   system:
-    name: make test-system
+    name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-api, test-monitoring, test-slurm, test-cluster, test-install, test-oldest]
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
@@ -68,4 +90,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes, Helm, Apptainer and podman
       - name: Allow the user namespaces of Apptainer and podman
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/leaves-nothing make test-system
+      - run: .ci/leaves-nothing make ${{ matrix.target }}

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from umbel_cluster import base, cgroups, layout
+from umbel_cluster import base, cgroups, layout, supervisor
 from umbel_cluster.cluster import Cluster, down
 from umbel_cluster.processes import until
 from umbel_cluster.tools import CHECKOUT, ClusterError, cache
@@ -104,6 +104,21 @@ def test_nothing_is_left(cluster_a: Cluster, end: str) -> None:
         assert traces() == before
     finally:
         down(name)
+
+
+def test_a_cluster_ends_with_its_owner(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The owner is pytest or `.ci/run`, and neither can clean up after SIGKILL."""
+    name = f"test-{os.getpid()}-owned"
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as owner:
+        monkeypatch.setenv(supervisor.OWNER, str(owner.pid))
+        try:
+            make("cluster", name)
+            assert supervisor.alive(layout_of(name))
+            owner.kill()
+            until(lambda: not layout.folder(name).exists(), "the removal of the cluster")
+            assert cgroups.traces(f"umbel-{name}") == []
+        finally:
+            down(name)
 
 
 # ---- what is asked of a cluster

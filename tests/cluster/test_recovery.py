@@ -11,7 +11,7 @@ from docs.text import ROOT, blocks, commands
 
 from .federation import Federation
 
-pytestmark = [pytest.mark.cluster, pytest.mark.outside_ci]
+pytestmark = pytest.mark.cluster
 
 SCRIPT = "benchmarks/recovery.py"
 

@@ -25,11 +25,7 @@ def needs(block: Block, *words: str) -> bool:
     return any(word in block.text for word in words)
 
 
-ELSEWHERE = [
-    pytest.param(block, marks=[pytest.mark.outside_ci] if needs(block, "benchmarks/") else [])
-    for block in blocks("sh")
-    if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL
-]
+ELSEWHERE = [block for block in blocks("sh") if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL]
 
 
 @pytest.mark.parametrize("block", ELSEWHERE, ids=str)

@@ -14,9 +14,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 import xxhash
+from needs import tool_is_missing
 from process.harness import wait_for
 from safetensors.numpy import load_file
-from tiers import tool_is_missing
 from wire.lines import Shape, Shaped
 
 from umbel.wire import umbel_pb2 as pb

@@ -28,7 +28,6 @@ def test_python_has_the_chapters_of_every_silo() -> None:
 
 @pytest.mark.process
 @pytest.mark.frameworks
-@pytest.mark.outside_ci
 def test_adapters_travel_and_peft_loads_them(tmp_path: Path) -> None:
     """With one silo, which spends more time on the import of the libraries than on its training. The server makes the
     frozen base model in another process, and the silo has to make the same."""

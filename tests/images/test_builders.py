@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from needs import tool_is_missing
 from process.harness import wait_for
 from umbel_cluster.ports import free_port
 from umbel_cluster.processes import mortal
@@ -46,7 +47,8 @@ def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A new job's folder. On the PATH, `docker` is podman."""
     podman = shutil.which("podman", path=f"{ROOT}/.venv/podman/bin{os.pathsep}{os.environ['PATH']}")
-    assert podman, "podman is not installed"
+    if podman is None:
+        tool_is_missing("hack/setup-system found neither podman nor micromamba")
     (tmp_path / "bin").mkdir()
     for name in ("podman", "docker"):
         (tmp_path / "bin" / name).write_text(f'#!/bin/sh\nexec {podman} "$@"\n')

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import tool_is_missing
 from process.harness import wait_for
 from prometheus_client import CollectorRegistry, start_http_server
-from tiers import tool_is_missing
 
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel_monitoring import alerts, rule
@@ -32,9 +32,9 @@ from .conftest import ROOT
 from .pages import FILES, JOB_FILE, SILO_FILE, open_panels, read, substituted
 from .prometheus import PATIENCE, Prometheus
 
-pytestmark = [pytest.mark.system, pytest.mark.serial]
+pytestmark = pytest.mark.system
 
-PACKAGES = ROOT / ".venv/grafana"  # `make test-system` installs them
+PACKAGES = ROOT / ".venv/grafana"  # `make test-monitoring` installs them
 Screen = dict[str, Any]  # what each panel shows, by its title
 
 
@@ -82,7 +82,7 @@ def exporters() -> dict[str, CollectorRegistry]:
 def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     """Its alerts fire at once."""
     if not (PACKAGES / "bin/node").exists():
-        tool_is_missing("@grafana/data needs Node.js 20.19 or micromamba; then run `make test-system`")
+        tool_is_missing("@grafana/data needs Node.js 20.19 or micromamba; then run `make test-monitoring`")
     values = {key: {**given, "for": "0s"} for key, given in rule.defaults(alerts.GROUPS).items()}
     with contextlib.ExitStack() as stack:
         folder = tmp_path_factory.mktemp("prometheus")

@@ -32,7 +32,7 @@ from .pages import (
     without_clock,
 )
 
-pytestmark = [pytest.mark.api, pytest.mark.serial]
+pytestmark = pytest.mark.api
 
 VARIABLES = {"namespace": "default", "job": "steered", "__rate_interval": "15s", "__interval": "5s"}
 ALL = [query for path in FILES for query in queries(read(path)) if query.panel != ONLY_WITH_NOISE]

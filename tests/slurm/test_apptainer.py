@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from needs import tool_is_missing
 from process.harness import Processes
 from safetensors.numpy import load_file
-from tiers import tool_is_missing
 from umbel_cluster import images
 from umbel_slurm import site as slurm_site
 from umbel_slurm.processes import PATH

@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 from docs.text import blocks
+from needs import tool_is_missing
 from process.harness import APP, Control, Processes, manifest, wait_for
-from tiers import tool_is_missing
 
 from .federation import ALONE, SILO, Federation, worked
 from .grid_engine import PROGRAMS, GridEngine, running

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 ROOT = Path(__file__).parents[2]
 UTILITIES = ("dirname", "uname", "mktemp", "rm", "fold", "sed", "find", "grep", "env", "cat")
@@ -105,10 +105,14 @@ def test_without_a_network_no_environment_is_begun(machine: Machine) -> None:
 
 @linux_only
 @pytest.mark.parametrize("sudo", [None, "exit 1"], ids=["no sudo", "not a sudoer"])
-def test_the_system_tier_needs_root(machine: Machine, sudo: str | None) -> None:
+def test_a_part_says_that_it_needs_root_and_which_programs_are_missing(machine: Machine, sudo: str | None) -> None:
     if sudo:
         machine.add("sudo", sudo)
-    assert "make test-system needs root or sudo" in machine.refusal("hack/setup-system", "tests", CI="true")
+    machine.add("haproxy", "true")
+    said = machine.refusal("hack/setup-system", "tests", "test-slurm", CI="true")
+    assert "make test-slurm needs root or sudo" in said
+    assert "slurm-client" in said
+    assert "haproxy" not in said
 
 
 @linux_only

@@ -16,9 +16,7 @@ def main() -> None:
     for command in ("up", "down", "serve"):
         commands.add_parser(command).add_argument("name")
     commands.add_parser("list")
-    serve = commands.choices["serve"]
-    serve.add_argument("answer", type=int)
-    serve.add_argument("--mortal", action="store_true")
+    commands.choices["serve"].add_argument("answer", type=int)
     built = commands.add_parser("images")
     built.add_argument("--cluster")
     built.add_argument("example", nargs="*")
@@ -34,7 +32,7 @@ def main() -> None:
         elif given.command == "images":
             build(given.cluster, given.example)
         else:
-            supervisor.main(given.name, given.answer, mortal=given.mortal)
+            supervisor.main(given.name, given.answer)
     except ClusterError as error:
         sys.exit(f"umbel-cluster: {error}")
 

@@ -129,8 +129,8 @@ class Cluster:
         return answer["result"]
 
 
-def up(name: str, *, mortal: bool = False) -> Cluster:
-    """Returns a ready cluster, and starts it unless it is running. A mortal one ends with the calling thread."""
+def up(name: str) -> Cluster:
+    """Returns a ready cluster, and starts it unless it is running. See also `supervisor.OWNER`."""
     if os.geteuid() != 0:
         raise ClusterError("a Kubernetes node needs root: sudo make cluster")
     for needed in ("kubernetes", "coredns"):
@@ -138,7 +138,7 @@ def up(name: str, *, mortal: bool = False) -> Cluster:
     with supervisor.locked():
         found = layout.load(name)
         own = found if found and supervisor.alive(found) else _new(name)
-        reading, process = (None, None) if own is found else _supervised(own, mortal)
+        reading, process = (None, None) if own is found else _supervised(own)
     if reading is None or process is None:
         until(lambda: (own.folder / "ready").exists() or not supervisor.alive(own), f"{name} ready", 180)
         return Cluster(own)
@@ -162,11 +162,11 @@ def _new(name: str) -> Layout:
     return own
 
 
-def _supervised(own: Layout, mortal: bool) -> tuple[int, subprocess.Popen[bytes]]:
+def _supervised(own: Layout) -> tuple[int, subprocess.Popen[bytes]]:
     """Starts the cluster's supervisor. Returns the descriptor on which it answers, and its process."""
     reading, writing = os.pipe()
     serve = [sys.executable, "-m", "umbel_cluster", "serve", own.name, str(writing)]
-    process = _detached([*serve, *(["--mortal"] if mortal else [])], writing)
+    process = _detached(serve, writing)
     os.close(writing)
     until(lambda: supervisor.alive(own) or process.poll() is not None, f"{own.name}'s supervisor", 20)
     return reading, process

@@ -1,6 +1,6 @@
 """The process that supervises a cluster from outside its namespaces.
 
-When it is asked to end, or the process that it serves dies, it stops the cluster and removes what is left.
+When it is asked to end, or the cluster's owner dies, it stops the cluster and removes what is left.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import json
 import os
+import select
 import shutil
 import signal
 import socket
@@ -22,11 +23,13 @@ from . import cgroups, inside, layout, linux, network, registry, removal
 from .layout import Layout
 from .tools import ClusterError
 
+OWNER = "UMBEL_CLUSTER_OWNER"  # if this variable is set, a new cluster ends with the process whose number it has
+LOOK_SECONDS = 0.5  # between two looks at the owner
 
-def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
+
+def serve(own: Layout, answer: int) -> NoReturn:
     """Starts the cluster. Writes one JSON line to the descriptor `answer` when it is ready or has failed."""
-    if mortal:
-        linux.die_with_parent(signal.SIGTERM)
+    owner = [os.pidfd_open(int(os.environ[OWNER]))] if OWNER in os.environ else []
     lock = os.open(own.folder / "lock", os.O_RDWR | os.O_CREAT)
     fcntl.flock(lock, fcntl.LOCK_EX)
     (own.folder / "supervisor.pid").write_text(str(os.getpid()))
@@ -51,7 +54,7 @@ def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
     (own.folder / "first.pid").write_text(str(first))
     if not _report(own, first, told, answer):
         _keep_logs(own)
-    _until_end(first)
+    _until_end(first, owner)
     _remove(own)
     os._exit(0)
 
@@ -96,15 +99,16 @@ def _connect(own: Layout, first: int, other: Layout, pid: int) -> None:
             raise
 
 
-def _until_end(first: int) -> None:
-    while True:
-        if signal.sigwait(ENDING) == signal.SIGCHLD:
-            if os.waitpid(first, os.WNOHANG) != (0, 0):
-                return
-            continue
-        os.kill(first, signal.SIGKILL)
-        os.waitpid(first, 0)  # returns when nothing is left in its namespace
-        return
+def _until_end(first: int, owner: list[int]) -> None:
+    """``owner``: a descriptor that is readable once the owner has ended; empty if the cluster has no owner."""
+    while not select.select(owner, [], [], 0)[0]:
+        received = signal.sigtimedwait(ENDING, LOOK_SECONDS)
+        if received is not None and received.si_signo != signal.SIGCHLD:
+            break
+        if os.waitpid(first, os.WNOHANG) != (0, 0):
+            return
+    os.kill(first, signal.SIGKILL)
+    os.waitpid(first, 0)  # returns when nothing is left in its namespace
 
 
 def _keep_logs(own: Layout) -> None:
@@ -152,11 +156,11 @@ def locked() -> Iterator[None]:
         yield
 
 
-def main(name: str, answer: int, *, mortal: bool) -> NoReturn:
+def main(name: str, answer: int) -> NoReturn:
     own = layout.load(name)
     assert own is not None
     try:
-        serve(own, answer, mortal=mortal)
+        serve(own, answer)
     except BaseException as error:
         traceback.print_exc()
         _keep_logs(own)

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from needs import linux_only
 from safetensors.numpy import load_file
 from umbel_cluster.ports import free_port
 
 from tests.commands import umbel
-from tests.tiers import linux_only
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.process, linux_only]
 

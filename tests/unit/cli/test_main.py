@@ -9,7 +9,7 @@ from importlib import metadata
 
 import click
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 from umbel.cli import main
 from umbel.common import exit_codes

@@ -7,7 +7,7 @@ import socket
 from typing import Any
 
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 from umbel.client.ranks import meeting
 

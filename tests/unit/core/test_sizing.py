@@ -14,8 +14,8 @@ from typing import Any
 
 import numpy as np
 import pytest
+from needs import linux_only
 from safetensors.numpy import save_file
-from tiers import linux_only
 from unit.client.fakes import EAGER, Adding, FakeServer, user_code
 
 from umbel.client.training_member import TrainingMember

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 from umbel.server.storage.history import History
 from umbel.server.storage.lock import StateLock

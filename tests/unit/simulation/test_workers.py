@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import linux_only
 from safetensors.numpy import load_file
-from tiers import linux_only
 
 from umbel.errors import CliError
 from umbel.job import Strategy

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tiers import linux_only
+from needs import linux_only
 
 from umbel.client.eligibility import machine as module
 from umbel.client.eligibility.machine import Machine, own_ticks
