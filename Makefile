@@ -51,8 +51,9 @@ run: .venv/.run  ## set up, then ten silos train on handwritten digits over mutu
 SYSTEM := (api or cluster or slurm or system)
 LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
-SLOW := tests/reference tests/wire $(addprefix tests/unit/,analytics faults operator/promises simulation tables)
-SMOKE := tests/script tests/test_parts.py
+SLOW := tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
+        $(addprefix tests/unit/,analytics faults frameworks masking operator/promises simulation tables)
+SMOKE := tests/examples tests/script tests/test_parts.py
 ADAPTERS := tests/unit/frameworks tests/flower
 INSTALL := tests/charts $(patsubst %,tests/cluster/test_%.py,demo entrance release)
 except = tests $(addprefix --ignore=,$(1))
@@ -88,7 +89,7 @@ test: lint-quick  ## ruff, the layers, the quick tests and a few whole jobs; nee
 test-all:  ## the linters, and each of the following parts; takes hours, and needs root
 	@hack/tests lint $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
 
-test-slow: .venv/.test  ## part: the NumPy reference, simulations, analyses, tables, injected faults and the protocol
+test-slow: .venv/.test  ## part: the NumPy reference, simulations, analyses, masks, injected faults and the protocol
 	$(PYTEST) $(PARALLEL) $(PART_slow)
 
 test-smoke: .venv/.frameworks  ## part: a few whole jobs with torch

@@ -138,6 +138,7 @@ def test_virtual_clients_train_the_model_that_real_ones_do(tmp_path: Path) -> No
 
 
 @pytest.mark.frameworks
+@pytest.mark.essential
 def test_mnist_reaches_ninety_per_cent_in_ten_rounds(tmp_path: Path) -> None:
     """With three silos instead of ten, since each spends more time on the import of torch than on its training."""
     job = shutil.copytree(EXAMPLES / "mnist-torch", tmp_path / "job") / "job.yaml"

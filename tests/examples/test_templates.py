@@ -28,7 +28,11 @@ def test_the_client_for_sklearn_learns(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("template", "saved"),
-    [("torch", "model.pt"), ("transformers", "checkpoints/*/model.safetensors"), ("lightning", "checkpoints/*.ckpt")],
+    [
+        pytest.param("torch", "model.pt", marks=pytest.mark.essential),
+        ("transformers", "checkpoints/*/model.safetensors"),
+        ("lightning", "checkpoints/*.ckpt"),
+    ],
 )
 def test_a_script_trains_alone_and_in_a_job(template: str, saved: str, tmp_path: Path) -> None:
     job = tmp_path / "mine"

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import numpy as np
 import pytest
-from commands import umbel
 
 from .study import Study, result
 
@@ -15,7 +16,8 @@ pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
 
 def printed_by(command: str, study: Study, *arguments: str) -> str:
     manifest = study.manifest("with_opacus.py", *arguments)
-    return " ".join(umbel(command, manifest, "--out", study.folder / "run").split())
+    words = [sys.executable, "-m", "umbel", command, manifest, "--out", study.folder / "run"]
+    return " ".join(subprocess.check_output(words, stderr=subprocess.STDOUT, text=True).split())
 
 
 def test_each_silo_draws_its_own_noise_and_batches(tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ def protect(tell: Callable[[str], object]) -> None:
             protection.apply(sys.modules[name])
 
 
-def warn_of_simulation(tell: Callable[[str], object]) -> None:
+def warn_of_simulation(tell: Callable[[str], None]) -> None:
     """In a simulated script, Opacus follows the seed. ``tell`` gets a warning once this process imports it."""
     sys.meta_path.insert(0, AfterImport(("opacus",), lambda _: tell(SIMULATED)))
 
