@@ -81,13 +81,13 @@ VERSION_PARTS := test-versions test-oldest
 PYTEST = $(PY) -m pytest --durations=10 $(TESTS)
 PARALLEL := -n auto --maxprocesses 6 --dist worksteal
 # Tests of whole jobs often wait for other processes, so two workers would not keep two processors busy.
-THREE_WORKERS := -n 3 --dist worksteal
+MORE_WORKERS := -n $(or $(UMBEL_TEST_WORKERS),3) --dist worksteal
 
 test: lint-quick  ## ruff, the layers, the quick tests and a few whole jobs; needs no root and no torch
 	$(PYTEST) $(PARALLEL) $(PART_quick)
 
 test-all:  ## the linters, and each of the following parts; takes hours, and needs root
-	@hack/tests lint $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
+	@hack/make-each lint $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
 
 test-slow: .venv/.test  ## part: the NumPy reference, simulations, analyses, masks, injected faults and the protocol
 	$(PYTEST) $(PARALLEL) $(PART_slow)
@@ -99,23 +99,23 @@ test-released: .venv/.frameworks  ## part: the stored runs, names, servers and c
 	$(PYTEST) $(PARALLEL) $(PART_released)
 
 test-jobs: .venv/.frameworks  ## part: jobs in real processes, the transports, and the manual's commands
-	$(PYTEST) $(THREE_WORKERS) $(PART_jobs)
+	$(PYTEST) $(MORE_WORKERS) $(PART_jobs)
 
 test-torch: .venv/.frameworks  ## part: scripts, examples and DP-SGD with torch and the other frameworks
-	$(PYTEST) $(THREE_WORKERS) $(PART_torch)
+	$(PYTEST) $(MORE_WORKERS) $(PART_torch)
 
 test-adapters: .venv/.frameworks  ## part: `federate` for each framework, and Flower's apps
 	$(PYTEST) $(PARALLEL) $(PART_adapters)
 
 test-api: system-programs .venv/.frameworks  ## part: operator, agents and charts against an API server; proxies; C
-	$(PYTEST) $(THREE_WORKERS) $(PART_api)
+	$(SUDO) $(PYTEST) $(MORE_WORKERS) $(PART_api)
 
-# The tests of each of the next parts that has no workers share a fixture that takes minutes.
+# This part, test-cluster and test-install have no workers, because their tests share fixtures that take minutes.
 test-monitoring: system-programs .venv/.frameworks  ## part: alerts and dashboards, with a real Prometheus
 	$(PYTEST) $(PART_monitoring)
 
 test-slurm: system-programs .venv/.frameworks  ## part: silos on Slurm and Grid Engine
-	$(PYTEST) $(THREE_WORKERS) $(PART_slurm)
+	$(SUDO) $(PYTEST) $(MORE_WORKERS) $(PART_slurm)
 
 test-cluster: system-programs .venv/.frameworks  ## part: jobs in pods, on two real clusters
 	$(SUDO) $(PYTEST) $(PART_cluster)
@@ -124,16 +124,21 @@ test-install: system-programs .venv/.frameworks  ## part: Helm on real nodes: in
 	$(SUDO) $(PYTEST) $(PART_install)
 
 test-versions:  ## part: lint-elsewhere, test-lowest and test-newest
-	@hack/tests lint-elsewhere test-lowest test-newest
+	@hack/make-each lint-elsewhere test-lowest test-newest
 
 test-oldest: system-programs .venv/.frameworks  ## part: tests/api on the oldest supported Kubernetes, which is built first
-	UMBEL_KUBERNETES=oldest $(PYTEST) $(THREE_WORKERS) tests/api
+	UMBEL_KUBERNETES=oldest $(SUDO) $(PYTEST) $(MORE_WORKERS) tests/api
 
 test-frameworks:  ## the parts smoke, released, jobs, torch and adapters; no root, but 7 GB
-	@hack/tests test-smoke test-released $(FRAMEWORK_PARTS)
+	@hack/make-each test-smoke test-released $(FRAMEWORK_PARTS)
+
+# Release 0.4.0 let PASSES choose among these.
+PASS_rest := test-api test-slurm
+PASS_serial := test-monitoring
+PASS_cluster := test-cluster test-install
 
 test-system:  ## the parts api, monitoring, slurm, cluster and install; needs root, and asks before it installs programs
-	@hack/tests $(SYSTEM_PARTS)
+	@hack/make-each $(or $(foreach pass,$(PASSES),$(PASS_$(pass))),$(SYSTEM_PARTS))
 
 test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes
 	$(PYTEST) $(PARALLEL) $(call except,$(SLOW)) -m "$(LIGHT) and not process"

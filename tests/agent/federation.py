@@ -236,7 +236,7 @@ class Federation:
             "activeDeadlineSeconds": 86_400,
             "server": {"url": self.endpoints["federation"], "name": pki.server_name(self.job, "default")},
             "authorities": self.authority.bundle.decode(),
-            **({"terms": JobTerms.for_agents(job).text} if needs_terms(job) else {}),
+            **({"terms": JobTerms.of(job).text} if needs_terms(job) else {}),
             **spec,
         }
         obj = {

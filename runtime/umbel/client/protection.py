@@ -18,6 +18,7 @@ from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.common.failure import DATA, Failure
+from umbel.common.script_command import STAND_IN
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
@@ -138,7 +139,7 @@ class Protection:
         await self.until_debited()
         task, terms = running.task, self._terms
         if task.phase == pb.TRAIN and terms is not None and terms.only_evaluates(self.silo):
-            if terms.has_script and task.round > task.rounds:  # its script only runs to its end
+            if terms.client == STAND_IN and task.round > task.rounds:  # its script only runs to its end
                 return True
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)

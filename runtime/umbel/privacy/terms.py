@@ -170,13 +170,13 @@ class JobTerms:
 
     @classmethod
     def for_agents(cls, job: FederatedJob) -> JobTerms:
-        """Returns the terms that a hub sends. These have a script's command line as their ``client``.
+        """Returns the terms that a hub sends. Under secure aggregation, ``client`` is a script's command line.
 
-        A script's arguments are its settings. Under secure aggregation the silos sign the terms, so the hub cannot give
-        one silo other arguments than its peers. Clients that read the manifest themselves sign the terms of `of`, as
-        they have since 0.4.0.
+        A script's arguments are its settings. The silos sign the terms, so the hub cannot give one of them other
+        arguments than its peers. Clients that read the manifest themselves sign the terms of `of`, as in 0.4.0.
         """
-        return replace(cls.of(job), client=job.spec.app.reference)
+        terms = cls.of(job)
+        return replace(terms, client=job.spec.app.reference) if terms.secure_aggregation else terms
 
     @classmethod
     def from_text(cls, text: str) -> JobTerms:
@@ -190,14 +190,16 @@ class JobTerms:
     def for_silo(self, silo: str) -> JobTerms:
         """Returns the terms that the hub shows to one silo. Unless all silos have to sign the same terms, it does not
         see the others' `config`, and its approval outlasts changes of the list of silos."""
+        if self.only_evaluates(silo) and ScriptCommand.of(self.client):
+            return replace(self, client=STAND_IN)  # by which its client knows that a script has to run to its end
         if self.secure_aggregation or self.program or not (self.silos or self.test_silos):
             return self
         own, test = ({silo: given[silo]} if silo in given else {} for given in (self.silos, self.test_silos or {}))
         return replace(self, silos=own, test_silos=test or None)
 
-    @property
-    def has_script(self) -> bool:
-        return self.client == STAND_IN or ScriptCommand.of(self.client) is not None
+    def signed_by(self, silo: str) -> bool:
+        """Whether the silo is in secure sums, whose silos check that all have the same terms."""
+        return bool(self.secure_aggregation) and not self.only_evaluates(silo)
 
     def only_evaluates(self, silo: str) -> bool:
         return silo in (self.test_silos or ())

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from pydantic import TypeAdapter, ValidationError
 
 from umbel.analytics.thresholds import rules_on_sum
+from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.preparation import settings_in
 from umbel.manifest.rules import LEAST_THRESHOLD
@@ -63,7 +64,7 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
     """Yields the parts of the terms that are not those which the policy has checked, or that protect nobody."""
     agrees = {
         "image": terms.image == client.image,
-        "client": terms.client == client.client,
+        "client": _has_the_same_code(client, terms),
         "strategy": client.algorithm in ("", terms.strategy),
         "minCohort": terms.min_cohort >= client.privacy["minCohort"],
         "minExamples": terms.min_examples >= client.privacy["minExamples"],
@@ -79,6 +80,13 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         complete = all(terms.weights.get(silo, 0) > 0 for silo in terms.silos)
         agrees["weights"] = complete and terms.secure_aggregation == "Quorum"
     yield from (name for name, holds in agrees.items() if not holds)
+
+
+def _has_the_same_code(client: FederatedClient, terms: JobTerms) -> bool:
+    """Terms that the silo signs must have a script's whole command line. Others only say that the job has a script."""
+    if ScriptCommand.of(client.client) and not terms.signed_by(client.silo):
+        return terms.client == STAND_IN
+    return terms.client == client.client
 
 
 def unpinned(silo: str, terms: JobTerms, pins: Mapping[str, str]) -> str:

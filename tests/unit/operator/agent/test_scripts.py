@@ -11,6 +11,7 @@ from unit.operator.agent.silo import IMAGE, UNASKED, client, site_file
 from unit.operator.hub.world import SILOS, World
 
 from umbel.common.script_command import STAND_IN
+from umbel.privacy.terms import JobTerms
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.policy import decide
@@ -56,14 +57,15 @@ def test_what_no_manifest_can_ask_for_is_not_read(script: str) -> None:
 
 
 MASKS = {"privacy": {"secureAggregation": "Quorum"}}
+STUDY = {
+    "silos": [*silo_entries(SILOS[:3], "digits"), {"name": SILOS[3], "dataset": "digits", "role": "Evaluate"}],
+    "results": {"bySilo": True},
+}
 WITH_TERMS = {
     "secure aggregation": MASKS,
     "preparation": {"prepare": {"scaling": True}, "data": {"features": ["age"]}},
-    "results by silo": {"results": {"bySilo": True}},
-    "test silo": {
-        "silos": [*silo_entries(SILOS[:3], "digits"), {"name": SILOS[3], "dataset": "digits", "role": "Evaluate"}],
-        "results": {"bySilo": True},
-    },
+    "test silo and results by silo": STUDY,
+    "the same under secure aggregation": STUDY | MASKS,
     "spool": {"server": {"spool": "Encrypted"}},
 }
 
@@ -94,3 +96,12 @@ def test_a_silo_does_not_sign_the_terms_of_peers_with_other_arguments() -> None:
     training, *_ = sent_by_the_hub(MASKS, "--rate=0.1")
     idle, *_ = sent_by_the_hub(MASKS, "--rate=0")
     assert verdict(replace(idle, terms=training.terms)) == ("InvalidTerms", "client")
+    without_arguments = replace(JobTerms.from_text(idle.terms), client=STAND_IN)
+    assert verdict(replace(idle, terms=without_arguments.text)) == ("InvalidTerms", "client")
+
+
+@pytest.mark.parametrize("spec", [STUDY, STUDY | MASKS], ids=["plain", "secure aggregation"])
+def test_a_test_silos_terms_say_that_the_job_has_a_script(spec: dict[str, Any]) -> None:
+    """Otherwise its client, also one of 0.4.0, declines the task that lets the script run to its end."""
+    (request,) = (request for request in sent_by_the_hub(spec) if request.silo == SILOS[3])
+    assert JobTerms.from_text(request.terms).client == "umbel.script:app"
