@@ -55,7 +55,8 @@ SLOW := tests/reference tests/wire tests/docs/test_study.py tests/examples/test_
         $(addprefix tests/unit/,analytics faults frameworks masking operator/promises simulation tables)
 SMOKE := tests/examples tests/script tests/test_parts.py
 ADAPTERS := tests/unit/frameworks tests/flower
-INSTALL := tests/charts $(patsubst %,tests/cluster/test_%.py,demo entrance release)
+INSTALL := tests/charts tests/cluster/test_entrance.py
+PUBLISHING := tests/cluster/test_demo.py tests/cluster/test_release.py
 except = tests $(addprefix --ignore=,$(1))
 
 # The parts. tests/test_parts.py checks that every test is in exactly one.
@@ -69,12 +70,13 @@ PART_adapters   := $(ADAPTERS) -m "$(WITH_TORCH)"
 PART_api        := $(call except,tests/monitoring) -m "(api or system) and not slurm and not cluster"
 PART_monitoring := tests/monitoring -m "api or system"
 PART_slurm      := tests/agent tests/slurm -m "slurm and not cluster"
-PART_cluster    := tests/cluster tests/slurm $(addprefix --ignore=,$(INSTALL)) -m cluster
+PART_cluster    := tests/cluster tests/slurm $(addprefix --ignore=,$(INSTALL) $(PUBLISHING)) -m cluster
 PART_install    := $(INSTALL) -m cluster
+PART_demo       := $(PUBLISHING) -m cluster
 
 IN_CI := test test-slow test-smoke test-released
 FRAMEWORK_PARTS := test-jobs test-torch test-adapters
-SYSTEM_PARTS := test-api test-monitoring test-slurm test-cluster test-install
+SYSTEM_PARTS := test-api test-monitoring test-slurm test-cluster test-install test-demo
 VERSION_PARTS := test-versions test-oldest
 .PHONY: $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
 
@@ -110,7 +112,7 @@ test-adapters: .venv/.frameworks  ## part: `federate` for each framework, and Fl
 test-api: system-programs .venv/.frameworks  ## part: operator, agents and charts against an API server; proxies; C
 	$(SUDO) $(PYTEST) $(MORE_WORKERS) $(PART_api)
 
-# This part, test-cluster and test-install have no workers, because their tests share fixtures that take minutes.
+# This part and those on real nodes have no workers, because their tests share fixtures that take minutes.
 test-monitoring: system-programs .venv/.frameworks  ## part: alerts and dashboards, with a real Prometheus
 	$(PYTEST) $(PART_monitoring)
 
@@ -120,8 +122,11 @@ test-slurm: system-programs .venv/.frameworks  ## part: silos on Slurm and Grid 
 test-cluster: system-programs .venv/.frameworks  ## part: jobs in pods, on two real clusters
 	$(SUDO) $(PYTEST) $(PART_cluster)
 
-test-install: system-programs .venv/.frameworks  ## part: Helm on real nodes: install, upgrade, the entrance, the demo
+test-install: system-programs .venv/.frameworks  ## part: Helm on real nodes: install, upgrade, uninstall, the entrance
 	$(SUDO) $(PYTEST) $(PART_install)
+
+test-demo: system-programs .venv/.frameworks  ## part: the demo with the tutorial, `make release` and `umbel build`
+	$(SUDO) $(PYTEST) $(PART_demo)
 
 test-versions:  ## part: lint-elsewhere, test-lowest and test-newest
 	@hack/make-each lint-elsewhere test-lowest test-newest
@@ -129,15 +134,15 @@ test-versions:  ## part: lint-elsewhere, test-lowest and test-newest
 test-oldest: system-programs .venv/.frameworks  ## part: tests/api on the oldest supported Kubernetes, which is built first
 	UMBEL_KUBERNETES=oldest $(SUDO) $(PYTEST) $(MORE_WORKERS) tests/api
 
-test-frameworks:  ## the parts smoke, released, jobs, torch and adapters; no root, but 7 GB
+test-frameworks:  ## the parts from test-smoke to test-adapters; no root, but 7 GB
 	@hack/make-each test-smoke test-released $(FRAMEWORK_PARTS)
 
 # Release 0.4.0 let PASSES choose among these.
 PASS_rest := test-api test-slurm
 PASS_serial := test-monitoring
-PASS_cluster := test-cluster test-install
+PASS_cluster := test-cluster test-install test-demo
 
-test-system:  ## the parts api, monitoring, slurm, cluster and install; needs root, and asks before it installs programs
+test-system:  ## the parts from test-api to test-demo; needs root, and asks before it installs programs
 	@hack/make-each $(or $(foreach pass,$(PASSES),$(PASS_$(pass))),$(SYSTEM_PARTS))
 
 test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes

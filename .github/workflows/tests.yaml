@@ -81,7 +81,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-api, test-monitoring, test-slurm, test-cluster, test-install, test-oldest]
+        target: [test-api, test-monitoring, test-slurm, test-cluster, test-install, test-demo, test-oldest]
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}

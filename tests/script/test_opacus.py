@@ -39,3 +39,9 @@ def test_a_simulation_follows_the_seed_and_says_so(tmp_path: Path) -> None:
     assert "NOT PRIVATE: a simulation draws the noise of Opacus from the job's seed" in printed_by("simulate", study)
     one, other = (np.load(path)["noise"] for path in (study.folder / "run").rglob("result.npz"))
     assert one.tolist() == other.tolist()
+
+
+def test_no_row_is_in_a_step_twice_after_a_restart(tmp_path: Path) -> None:
+    run = Study(tmp_path, [0]).run("with_split_batches.py")
+    assert list(run.path.rglob("has died"))
+    assert result(run.path)["rows_in_steps"].tolist() == [12, 12]

@@ -54,6 +54,15 @@ def warn_of_simulation(tell: Callable[[str], None]) -> None:
     sys.meta_path.insert(0, AfterImport(("opacus",), lambda _: tell(SIMULATED)))
 
 
+def may_split_batches() -> bool:
+    """Whether this process has imported BatchMemoryManager, which Opacus itself does not import.
+
+    Its loader yields each batch in parts. If a loop over it is left early, the optimizer adds what is left of that
+    batch to the next one. A row can then be in one step twice, which the noise does not cover.
+    """
+    return "opacus.utils.batch_memory_manager" in sys.modules
+
+
 def simulation_warnings(folder: str) -> list[str]:
     """Returns a warning if a loaded module of the job's folder has imported Opacus, or a name from it."""
     if "opacus" not in sys.modules:

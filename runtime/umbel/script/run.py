@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from umbel.errors import place_in
+from umbel.privacy import opacus
 from umbel.script.checkpoint import KeptObjects, LoopPosition
 from umbel.script.errors import ScriptError
 from umbel.script.messages import CORRECTION, MODEL, LoopReached, Nothing, Trained, Validated
@@ -38,6 +39,8 @@ NOTICES = {
     "them, such as an EMA; make the model in the same way in every silo, and load a checkpoint in the script too",
     "other weights": "the weights have changed between `exchange` and `report`, so the metrics are not the global "
     "model's, and are not sent; validate first, and in evaluation mode",
+    "split batches": "`steps` does not end an epoch early, because with Opacus's BatchMemoryManager that would make "
+    "epsilon wrong; leave `steps` out, and set spec.rounds.timeoutSeconds for a whole epoch",
     "overwritten": "the script has changed the weights between two rounds, and a new global model has replaced them",
     "unsent": "the script has changed the weights after its last exchange, and the job's model lacks that change; "
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
@@ -133,6 +136,10 @@ class ScriptRun:
         self._require_loop("steps")
         if not self._round:
             raise ScriptError("`steps` is called after `exchange`; use it only for the batches of the training")
+        if opacus.may_split_batches():
+            self._notice("split batches")
+            yield from loader
+            return
         length, stopped = length_of(loader), self._silo.is_stopped
         self._planned = self._done + length * (self._last - self._item + 1) if length else 0
         allowed = self._allowed_steps()
