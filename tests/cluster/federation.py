@@ -7,7 +7,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import yaml
 from umbel_cluster import charts
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.rest import UMBEL as UMBEL_API
+from umbel_cluster.tools import ClusterError
 
 from .scrape import Scrape
 
@@ -338,7 +339,9 @@ class Job:
     def story(self) -> str:
         """For a person who reads why a test failed."""
         hub = self.federation.hub
-        said = [hub.kubectl("get", "fj,fc,pod,pvc", "-A"), hub.kubectl("describe", "fj", "-A")[-3000:]]
+        said = [hub.kubectl("get", "fj,fc,pod,pvc", "-A")]
+        with suppress(ClusterError):  # the job may be gone, which must not hide the test's own failure
+            said.append(hub.kubectl("describe", "fj", self.name)[-3000:])
         said += [f"--- {name}\n{self.federation.log(name)[-2000:]}" for name in self.federation.processes]
         return "\n".join(said)
 

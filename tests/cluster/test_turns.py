@@ -89,6 +89,10 @@ def one_card_each(federation: Federation, silos: tuple[str, ...]) -> Iterator[No
 
     patch({"op": "add", "value": "1"})
     try:
+        # The scheduler goes by what is allocatable, which the kubelet updates later. Until then no job would find room.
+        for silo in silos:
+            allocatable = f"--for=jsonpath={{.status.allocatable.example\\.com/{silo}}}=1"
+            federation.cluster_of(silo).kubectl("wait", "node", "--all", allocatable, "--timeout=100s")
         yield
     finally:
         patch({"op": "remove"})

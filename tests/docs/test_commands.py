@@ -25,7 +25,11 @@ def needs(block: Block, *words: str) -> bool:
     return any(word in block.text for word in words)
 
 
-ELSEWHERE = [block for block in blocks("sh") if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL]
+ELSEWHERE = [
+    pytest.param(block, marks=[pytest.mark.api] if needs(block, "control_plane.py") else [])
+    for block in blocks("sh")
+    if not needs(block, *BY_HAND, *NODES) and block.page != TUTORIAL
+]
 
 
 @pytest.mark.parametrize("block", ELSEWHERE, ids=str)
