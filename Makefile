@@ -141,9 +141,10 @@ test-frameworks:  ## the parts from test-smoke to test-adapters; no root, but 7 
 PASS_rest := test-api test-slurm
 PASS_serial := test-monitoring
 PASS_cluster := test-cluster test-install test-demo
+parts_of = $(or $(PASS_$(1)),$(error there is no pass "$(1)"; say cluster, serial or rest, or make a part's own target))
 
 test-system:  ## the parts from test-api to test-demo; needs root, and asks before it installs programs
-	@hack/make-each $(or $(foreach pass,$(PASSES),$(PASS_$(pass))),$(SYSTEM_PARTS))
+	@hack/make-each $(or $(foreach pass,$(PASSES),$(call parts_of,$(pass))),$(SYSTEM_PARTS))
 
 test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes
 	$(PYTEST) $(PARALLEL) $(call except,$(SLOW)) -m "$(LIGHT) and not process"
