@@ -21,7 +21,6 @@ from umbel.simulation.snapshot import FORMAT
 from .releases import HERE, files, unpacked
 
 SAMPLES = sorted(HERE.glob("simulations/*.tar.gz"))
-OF_RELEASES = sorted(HERE.glob("*/stopped-simulation-with-checkpoint.tar.gz"))
 COUNTS = ("round", "attempt", "outcome", "started", "invited", "full", "lost", "best")
 
 
@@ -57,8 +56,14 @@ def test_with_a_pickle_the_rounds_are_repeated(file: Path, tmp_path: Path, capsy
     assert "repeats its rounds from round 1, because its checkpoint is from a release before 0.4.0" in said
 
 
-@pytest.mark.parametrize("file", [*SAMPLES, *OF_RELEASES], ids=lambda file: str(file.relative_to(HERE)))
+@pytest.mark.parametrize("file", SAMPLES, ids=lambda file: file.name)
 def test_a_checkpoint_goes_on(file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    resume_and_compare(file, tmp_path)
+    assert "repeats" not in "".join(capsys.readouterr())
+
+
+@files("stopped-simulation-torch.tar.gz")
+def test_a_checkpoint_with_an_optimizer_goes_on(file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     resume_and_compare(file, tmp_path)
     assert "repeats" not in "".join(capsys.readouterr())
 

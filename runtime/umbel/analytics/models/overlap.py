@@ -81,7 +81,8 @@ class JointCuts:
 
     def _margins(self, cells: Mask) -> tuple[int, int]:
         known = self._parts >= 0
-        sums = csr_array((np.ones(known.sum()), (self._parts[known], np.nonzero(known)[1])))
+        positions = np.array([self._parts[known], np.nonzero(known)[1]], np.int32)  # `milp` of SciPy 1.14 needs 32 bits
+        sums = csr_array((np.ones(known.sum()), tuple(positions)))
         sums.resize((sums.shape[0], len(cells)))
         # Only the parts that are linked to these cells matter. A time at which all curves step ends the links.
         component = connected_components(sums @ sums.T, directed=False)[1]

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 import yaml
-from click.testing import CliRunner
 from commands import umbel
 from unit.operator.agent.test_show import manifest
 from unit.operator.api_fake import Api
@@ -144,10 +143,10 @@ def test_check_of_a_file_uses_kubectls_cluster_outside_a_pod(
     assert "dataset ct: good" in umbel(*check)
 
 
-def test_an_agent_that_was_found_is_not_doubted(cluster: Cluster) -> None:
+def test_an_agent_that_was_found_is_not_doubted(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     cluster.install("hub", "umbel", "west")
-    result = CliRunner().invoke(agent, ["pending"])
-    assert (result.exit_code, result.stderr) == (0, "silo west, in the namespace umbel\n")
+    assert agent.main(["pending"], standalone_mode=False) is None
+    assert capsys.readouterr().err == "silo west, in the namespace umbel\n"
 
 
 def test_only_the_installed_site_file_tells_the_network(cluster: Cluster, tmp_path: Path) -> None:
