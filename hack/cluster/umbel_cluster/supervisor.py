@@ -29,7 +29,8 @@ LOOK_SECONDS = 0.5  # between two looks at the owner
 
 def serve(own: Layout, answer: int) -> NoReturn:
     """Starts the cluster. Writes one JSON line to the descriptor `answer` when it is ready or has failed."""
-    assert sys.platform == "linux"
+    if sys.platform != "linux":
+        raise ClusterError("a Kubernetes node needs Linux")
     owner = [os.pidfd_open(int(os.environ[OWNER]))] if OWNER in os.environ else []
     lock = os.open(own.folder / "lock", os.O_RDWR | os.O_CREAT)
     fcntl.flock(lock, fcntl.LOCK_EX)
@@ -102,7 +103,8 @@ def _connect(own: Layout, first: int, other: Layout, pid: int) -> None:
 
 def _until_end(first: int, owner: list[int]) -> None:
     """``owner``: a descriptor that is readable once the owner has ended; empty if the cluster has no owner."""
-    assert sys.platform == "linux"
+    if sys.platform != "linux":
+        raise ClusterError("a Kubernetes node needs Linux")
     while not select.select(owner, [], [], 0)[0]:
         received = signal.sigtimedwait(ENDING, LOOK_SECONDS)
         if received is not None and received.si_signo != signal.SIGCHLD:
