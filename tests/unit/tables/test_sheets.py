@@ -138,6 +138,7 @@ def outcome(path, **settings):
         return error.text
 
 
+@pytest.mark.filterwarnings("ignore:The default load_merged_cells:DeprecationWarning:.*test_sheets")
 def test_values_are_those_of_calamine_with_and_without_a_far_cell(path):
     values = [
         1,

@@ -19,7 +19,7 @@ from python_calamine import CalamineWorkbook
 
 from umbel.tables.sheets.sheet import Sheet
 from umbel.tables.sheets.superscripts import marked_number, runs_of
-from umbel.tables.sheets.xlsx import parts_in, visible_sheets
+from umbel.tables.sheets.xlsx import loaded_sheet, parts_in, visible_sheets
 
 BINARY_BOOK, LINKS = "xl/workbook.bin", "xl/_rels/workbook.bin.rels"
 STRINGS, STYLES = "xl/sharedstrings.bin", "xl/styles.bin"
@@ -56,7 +56,7 @@ class XlsbLoader:
                         shutil.copyfileobj(source, target)
         buffer.seek(0)
         with CalamineWorkbook.from_filelike(buffer) as book:
-            rows = book.get_sheet_by_name(name).to_python(skip_empty_area=False)
+            rows = loaded_sheet(book, name).to_python(skip_empty_area=False)
         for number, place, value in zip(numbers, places, itertools.chain.from_iterable(rows), strict=False):
             sheet.put(number, place, value)
         return sheet

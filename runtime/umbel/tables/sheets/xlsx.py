@@ -20,7 +20,7 @@ from html import escape
 from typing import IO
 from xml.etree import ElementTree
 
-from python_calamine import CalamineError, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
+from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
 from umbel.tables.dates import early_date
 from umbel.tables.errors import NO_RESULT
@@ -106,7 +106,7 @@ class XlsxLoader:
         return sheet
 
     def _rectangle(self, name: str) -> Sheet:
-        loaded = self._book.get_sheet_by_name(name)
+        loaded = loaded_sheet(self._book, name)
         rows = loaded.to_python(skip_empty_area=False)
         ranges = loaded.merged_cell_ranges or ()
         merged = [(top, bottom, range(left, right + 1)) for (top, left), (bottom, right) in ranges]
@@ -129,10 +129,18 @@ class XlsxLoader:
                 packed.write("</sheetData></worksheet>")
         buffer.seek(0)
         with CalamineWorkbook.from_filelike(buffer) as book:
-            values = book.get_sheet_by_name(name).to_python(skip_empty_area=False)
+            values = loaded_sheet(book, name).to_python(skip_empty_area=False)
         for number, place, (value,) in zip(numbers, places, values, strict=False):  # the last ones may have no result
             sheet.put(number, place, value)
         return sheet
+
+
+def loaded_sheet(book: CalamineWorkbook, name: str) -> CalamineSheet:
+    """Returns a sheet with its merged cells, which python-calamine will stop loading by default."""
+    try:
+        return book.get_sheet_by_name(name, **{"load_merged_cells": True})
+    except TypeError:  # version 0.11 has no such option, and always loads them
+        return book.get_sheet_by_name(name)
 
 
 def visible_sheets(book: CalamineWorkbook) -> dict[str, bool]:
