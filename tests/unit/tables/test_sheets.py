@@ -23,6 +23,7 @@ from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 from umbel.tables.sheets import ods
 from umbel.tables.sheets.xlsb import _record as record
+from umbel.tables.sheets.xlsx import loaded_sheet
 from umbel.tables.table import Table
 from umbel.tables.workbook import Workbook
 
@@ -138,7 +139,6 @@ def outcome(path, **settings):
         return error.text
 
 
-@pytest.mark.filterwarnings("ignore:The default load_merged_cells:DeprecationWarning:.*test_sheets")
 def test_values_are_those_of_calamine_with_and_without_a_far_cell(path):
     values = [
         1,
@@ -152,7 +152,8 @@ def test_values_are_those_of_calamine_with_and_without_a_far_cell(path):
     ]
     cells = {(0, 0): "x"} | {(row, 0): value for row, value in enumerate(values, 1)}
     with CalamineWorkbook.from_path(written(path, cells)) as book:
-        expected = [value for (value,) in book.get_sheet_by_index(0).to_python()[1:]]
+        rows = loaded_sheet(book, book.sheet_names[0], merged_cells=False).to_python()
+    expected = [value for (value,) in rows[1:]]
     for stray in ({}, {CORNERS[path.suffix]: 1}):
         (block,) = Workbook(written(path, cells | stray), ["x"], TableSettings()).blocks()
         assert block.cells["x"] == expected

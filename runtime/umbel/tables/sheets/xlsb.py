@@ -56,7 +56,7 @@ class XlsbLoader:
                         shutil.copyfileobj(source, target)
         buffer.seek(0)
         with CalamineWorkbook.from_filelike(buffer) as book:
-            rows = loaded_sheet(book, name).to_python(skip_empty_area=False)
+            rows = loaded_sheet(book, name, merged_cells=False).to_python(skip_empty_area=False)
         for number, place, value in zip(numbers, places, itertools.chain.from_iterable(rows), strict=False):
             sheet.put(number, place, value)
         return sheet

@@ -106,7 +106,7 @@ class XlsxLoader:
         return sheet
 
     def _rectangle(self, name: str) -> Sheet:
-        loaded = loaded_sheet(self._book, name)
+        loaded = loaded_sheet(self._book, name, merged_cells=True)
         rows = loaded.to_python(skip_empty_area=False)
         ranges = loaded.merged_cell_ranges or ()
         merged = [(top, bottom, range(left, right + 1)) for (top, left), (bottom, right) in ranges]
@@ -129,17 +129,17 @@ class XlsxLoader:
                 packed.write("</sheetData></worksheet>")
         buffer.seek(0)
         with CalamineWorkbook.from_filelike(buffer) as book:
-            values = loaded_sheet(book, name).to_python(skip_empty_area=False)
+            values = loaded_sheet(book, name, merged_cells=False).to_python(skip_empty_area=False)
         for number, place, (value,) in zip(numbers, places, values, strict=False):  # the last ones may have no result
             sheet.put(number, place, value)
         return sheet
 
 
-def loaded_sheet(book: CalamineWorkbook, name: str) -> CalamineSheet:
-    """Returns a sheet with its merged cells, which python-calamine will stop loading by default."""
+def loaded_sheet(book: CalamineWorkbook, name: str, *, merged_cells: bool) -> CalamineSheet:
+    """Says whether merged cells are needed, since python-calamine will change its default. A packed copy has none."""
     try:
-        return book.get_sheet_by_name(name, **{"load_merged_cells": True})
-    except TypeError:  # version 0.11 has no such option, and always loads them
+        return book.get_sheet_by_name(name, **{"load_merged_cells": merged_cells})
+    except TypeError:  # version 0.11 has no such option, and loads those of xlsx
         return book.get_sheet_by_name(name)
 
 
