@@ -129,6 +129,7 @@ nav:
       - reference/conditions.md
       - reference/algorithms.md
       - reference/algorithm-interface.md
+      - reference/scripts.md
       - reference/client-reference.md
       - reference/inferred.md
       - reference/runs.md
