@@ -74,6 +74,19 @@ MOVED = {
     "umbel.runner.planning.preflight": "umbel.runner.planning.option_checks",
     "umbel.tracking": "umbel.server.tracking",
     **{f"umbel.wire.{name}": f"umbel.common.processes.{name}" for name in ("child", "forks", "orphans", "spawn")},
+    # Merged into their only callers after 0.4.0.
+    "umbel.analytics.describe.few_values": "umbel.analytics.exact.describe",
+    "umbel.client.upload_time": "umbel.client.tasks",
+    "umbel.core.receipts": "umbel.core.coordinator",
+    "umbel.frameworks.common.declared_data": "umbel.frameworks.common.examples",
+    "umbel.frameworks.torch.dp_sgd.noise": "umbel.frameworks.torch.dp_sgd.training",
+    "umbel.frameworks.transformers.reference_model": "umbel.frameworks.transformers.adapter",
+    "umbel.rounds.failure_causes": "umbel.rounds.transitions",
+    "umbel.rounds.members.pace": "umbel.rounds.members.pool",
+    "umbel.runner.simulated.tracked": "umbel.runner.simulated.simulation",
+    "umbel.server.starting": "umbel.server.job_server",
+    "umbel.simulation.counting": "umbel.simulation.one_by_one",
+    "umbel.simulation.spread": "umbel.simulation.details",
 }
 
 

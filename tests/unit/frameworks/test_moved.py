@@ -1,4 +1,4 @@
-"""The adapters' import paths of earlier releases, in programs and in stored state."""
+"""The import paths of earlier releases, in programs and in stored state."""
 
 from __future__ import annotations
 
@@ -21,6 +21,11 @@ def test_an_earlier_path_does_not_hide_the_folder_of_a_framework() -> None:
     import umbel.frameworks.sklearn.adapter
 
     assert earlier is umbel.frameworks.sklearn.adapter
+
+
+def test_the_operator_keeps_its_paths_too() -> None:
+    earlier = importlib.import_module("umbel_operator.agent.audit")
+    assert earlier is importlib.import_module("umbel_operator.agent.record.log")
 
 
 def test_stored_state_that_names_an_earlier_module_opens() -> None:
