@@ -100,12 +100,8 @@ def run_command(
 
     Exit codes: 0 Complete, 1 Failed, 2 an error in the manifest or on the command line, 130 stopped.
     """
-    if link is not None and not dry_run:
-        raise click.UsageError("--link works only with --dry-run, since it changes the estimate and not the run")
-    if try_train and not dry_run:
-        raise click.UsageError("--try-train works only with --dry-run; a run prints the same messages in round 1")
-    if try_restart and not dry_run:
-        raise click.UsageError("--try-restart works only with --dry-run")
+    if not dry_run:
+        _refuse_dry_run_options(link, try_train, try_restart)
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
         if job is not None or out is not None or dry_run or table or names or ranks:
@@ -149,6 +145,15 @@ def run_command(
         run.facts.mixed = datasets.mixed_in(loaded, paths, given, remote)
         run.save()
         return _finish(run, loaded, _supervise(run, loaded, silo, port, quiet))
+
+
+def _refuse_dry_run_options(link: float | None, try_train: bool, try_restart: bool) -> None:
+    if link is not None:
+        raise click.UsageError("--link works only with --dry-run, since it changes the estimate and not the run")
+    if try_train:
+        raise click.UsageError("--try-train works only with --dry-run; a run prints the same messages in round 1")
+    if try_restart:
+        raise click.UsageError("--try-restart works only with --dry-run")
 
 
 def _resume(

@@ -42,12 +42,12 @@ def footprint(records: Sequence[Record], energy: Energy) -> Footprint:
     present = sum(record.invited * (sum(record.seconds.values()) - record.seconds["gather"]) for record in records)
     rounds = sum(sum(record.seconds.values()) for record in records)
     moved = sum(record.bytes_up + record.bytes_down for record in records)
-    in_data_centre = energy.server_watts * energy.pue / JOULES
+    in_data_center = energy.server_watts * energy.pue / JOULES
     return Footprint(
         computing=computing * energy.client_watts / JOULES,
         waiting=max(0.0, present - computing) * energy.idle_watts / JOULES,
         network=moved / GB * energy.kwh_per_gb,
-        server=rounds * in_data_centre,
+        server=rounds * in_data_center,
         central=computing * energy.client_watts / JOULES,
     )
 

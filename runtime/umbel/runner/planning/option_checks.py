@@ -68,9 +68,8 @@ def with_declared(
         raise CliError(f"{file.name}: data: is not a path for each dataset; write data: {{NAME: PATH}}")
     found = {name: file.parent / Path(path).expanduser() for name, path in declared.items() if name in lacking}
     check_readable(found, f"{file.name}: data")
-    unknown = (
-        declared.keys() - {silo.dataset for silo in job.spec.silos} - {settings.get("central"), settings.get("test")}
-    )
+    used = [*(silo.dataset for silo in job.spec.silos), settings.get("central"), settings.get("test")]
+    unknown = [name for name in declared if name not in used]
     if unknown and lacking - found.keys():
         fault = f"no silo's dataset is called {min(unknown)!r}, and {min(lacking - found.keys())} has no path"
         raise CliError(f"{file.name}: data: {fault}; correct the name, or give the path with --data")
