@@ -21,6 +21,7 @@ from umbel.manifest.read import has_earlier_defaults
 from umbel.manifest.strategies import DEFAULTS_RELEASE
 from umbel.report.energy import settings as energy
 from umbel.report.units import quoted
+from umbel.rounds.saved_state import RESUMED, WARNINGS
 
 FACTS = "run.json"
 
@@ -66,6 +67,13 @@ class RunFacts:
     remote: list[str] = field(default_factory=list)
     listen: str = ""
     mixed: list[str] = field(default_factory=list)
+
+    def note_ending(self, outcome: str, message: str) -> None:
+        """Keeps for the report what the job's last message warns of. A failure's message is in ``reason``."""
+        self.resumed = RESUMED in message
+        rest = message.removesuffix(f"; {RESUMED}")
+        if outcome == "Complete" and rest.endswith(WARNINGS):
+            self.warnings.append(rest)
 
 
 class RunDirectory:

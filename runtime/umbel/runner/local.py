@@ -25,7 +25,6 @@ from umbel.manifest.checks.risks import ineffective
 from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms
 from umbel.report import records
 from umbel.report.units import as_best, short
-from umbel.rounds.saved_state import RESUMED
 from umbel.runner import datasets, debugging, final_rows, program_results, tables
 from umbel.runner.advice import AdvisingPresenter, SiloNotices
 from umbel.runner.directory import RunDirectory
@@ -163,8 +162,8 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
     elif not stopped:
         run.facts.outcome = result.outcome
         run.facts.reason = result.reason
-        run.facts.resumed = result.status is not None and RESUMED in result.status.message
         run.facts.warnings = list(result.status.warnings) if result.status else []
+        run.facts.note_ending(result.outcome, result.status.message if result.status else "")
         final_rows.store(run, result.status.silos if result.status else (), result.failures)
     # Unless the server has ended the job, its last status may be older than its newest checkpoint.
     final = result.status if result.status and result.status.phase in TERMINAL else None

@@ -87,7 +87,8 @@ def test_rounding_that_secure_aggregation_cannot_avoid_is_said(tmp_path: Path) -
 @pytest.mark.parametrize(("config", "unchanged"), [({"step": 0}, True), ({"step": 0, "mean": 1}, False), ({}, False)])
 def test_a_job_that_never_changed_the_model_says_so(tmp_path: Path, config: dict[str, Any], unchanged: bool) -> None:
     said, _ = simulated(job_file(tmp_path, {}, config))
-    assert ("3 rounds committed, but no silo has changed the model" in said) == unchanged
+    for text in (said, (tmp_path / "run/report.html").read_text()):
+        assert ("3 rounds committed, but no silo has changed the model" in text) == unchanged
 
 
 def test_a_failure_in_round_one_leaves_no_model(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
-from umbel.rounds.saved_state import RESUMED, WARNINGS
+from umbel.rounds.saved_state import WARNINGS
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
@@ -185,7 +185,7 @@ def _train(
         simulator.silos.store_final(run.server_state, ended.outcome)
         for warning in final_rows.warnings(run):
             faults.once(warning)
-    run.facts.resumed = simulator.end is not None and RESUMED in simulator.end.message
+    run.facts.note_ending(ended.outcome, simulator.end.message if simulator.end else "")
     _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason)
     if ended.outcome == "Complete":
         progress.checkpoints.remove()
