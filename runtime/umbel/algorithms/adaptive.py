@@ -5,6 +5,8 @@ changes.
 
 The paper has no bias correction. With ``biasCorrection`` 1, η is multiplied in step t by √(1 − b2^t)/(1 − b1^t), as in
 Adam (Kingma 2014, arXiv 1412.6980). This makes up for m and v beginning near zero.
+
+The parameters and their defaults are in `umbel.manifest.strategies`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What commands spell alike, so that what a user has learned from one holds for the others."""
+"""The options and arguments that several commands share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ OUT = ("-o", "--out", "--output")  # where a command writes
 
 
 class Manifest(click.Path):
-    """The path of a manifest. A folder stands for the job.yaml in it. ``of_runs``: also a run's directory does."""
+    """The path of a manifest. A folder stands for its job.yaml. ``of_runs``: it may be a run's directory."""
 
     def __init__(self, *, exists: bool = False, of_runs: bool = True) -> None:
         super().__init__(path_type=Path, exists=exists)

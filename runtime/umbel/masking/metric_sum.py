@@ -1,4 +1,4 @@
-"""The server's secure sum of metrics, whose masked words come with the steps of the protocol."""
+"""Sums the silos' masked metrics. Each silo sends a vector of 64-bit words, in chunks inside SumStep messages."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from umbel.wire import umbel_pb2 as pb
 class MetricSum(ServerSum):
     """The server's secure sum of the metrics of one training or evaluation.
 
-    The silos' entries in the census come with their shares. Their masks cancel only if none is missing, so after a
-    dropout between keys and shares the sum begins again with the other silos.
+    With its key shares, each silo sends a masked list of the metrics that it has (see `census`). The masks of these
+    lists cancel only if all arrive. So if a silo drops out between keys and shares, the sum begins again without it.
     """
 
     def __init__(
@@ -54,8 +54,13 @@ class MetricSum(ServerSum):
             self.drop([silo])
 
     def _next(self, now: float) -> None:
-        if not (self.context.census and self.stage is SumStage.SHARES and self.present != self.keys.keys()):
-            return super()._next(now)
+        some_dropped_out = self.present != self.keys.keys()
+        if self.context.census and self.stage is SumStage.SHARES and some_dropped_out:
+            self._restart_without_dropouts(now)
+        else:
+            super()._next(now)
+
+    def _restart_without_dropouts(self, now: float) -> None:
         context = copy.copy(self.context)
         for silo in self.context.cohort.keys() - self.present:
             del context.cohort[silo]
@@ -78,15 +83,16 @@ class MetricSum(ServerSum):
         if self._layout is None:
             entries = self.census.values() if self.context.census else None
             self._layout = MetricWords(self.keys, self._names, self.context.threshold, self._min_cohort, entries)
-            self._total = np.zeros(self._layout.length + 1, np.uint64)
+            self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
             self.close(self._summed, now)
 
     def _keep_to_earlier_survivors(self) -> None:
         for keys in list(self.keys.values()):
-            if keys.bound:
-                self.drop(self.present.difference(keys.bound))
+            earlier_survivors = keys.bound
+            if earlier_survivors:
+                self.drop(self.present.difference(earlier_survivors))
 
     def result(self, into: Reducer) -> dict[str, int] | None:
         """Fills ``into``, and returns the number of silos behind each metric; None if there is no sum."""

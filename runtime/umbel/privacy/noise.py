@@ -1,4 +1,7 @@
-"""The Gaussian noise of a job with differential privacy, from its budget."""
+"""The Gaussian noise of a job with differential privacy, from its budget.
+
+The server adds it in `umbel.aggregation.member_noise`, and a silo in `umbel.core.silo_noise`.
+"""
 
 from __future__ import annotations
 

@@ -40,14 +40,14 @@ class Footprint:
 def footprint(records: Sequence[Record], energy: Energy) -> Footprint:
     computing = sum(map(_computing_seconds, records))
     present = sum(record.invited * (sum(record.seconds.values()) - record.seconds["gather"]) for record in records)
-    rounds = sum(sum(record.seconds.values()) for record in records)
+    total_seconds = sum(sum(record.seconds.values()) for record in records)
     moved = sum(record.bytes_up + record.bytes_down for record in records)
     in_data_center = energy.server_watts * energy.pue / JOULES
     return Footprint(
         computing=computing * energy.client_watts / JOULES,
         waiting=max(0.0, present - computing) * energy.idle_watts / JOULES,
         network=moved / GB * energy.kwh_per_gb,
-        server=rounds * in_data_center,
+        server=total_seconds * in_data_center,
         central=computing * energy.client_watts / JOULES,
     )
 
@@ -56,9 +56,9 @@ def _computing_seconds(record: Record) -> float:
     """Returns the seconds for which clients computed in a round, added up."""
     arrived = record.counts["full"] + record.counts["partial"]
     declined = record.counts["declined"]
-    whole = record.invited - declined
+    without_timing = record.invited - declined
     if record.client_seconds is not None:
-        whole -= arrived
+        without_timing -= arrived
     train = record.seconds["train"]
     evaluate = record.seconds["evaluate"]
-    return (record.client_seconds or 0.0) + max(0, whole) * train + record.invited * evaluate
+    return (record.client_seconds or 0.0) + max(0, without_timing) * train + record.invited * evaluate

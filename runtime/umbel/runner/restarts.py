@@ -1,4 +1,4 @@
-"""Decides whether and when a process that has ended is started again. These are pure functions of the given time."""
+"""Decides whether and when a process that has ended is started again. The caller supplies the time."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def describe(code: int) -> str:
 
 
 def without_silos(reason: str) -> str:
-    """Returns the reason of a job without what `shortfall` says about single silos, which may quote their data."""
+    """Removes the details about single silos from a TooFewSilos reason, since they may quote the silos' data."""
     return reason.partition(" (")[0] if reason.startswith("TooFewSilos: ") else reason
 
 

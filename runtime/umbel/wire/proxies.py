@@ -1,7 +1,10 @@
-"""Decides which proxy a connection uses, from the environment variables that other programs read too, in either case.
+"""Decides which proxy a connection uses, from HTTPS_PROXY and the other usual variables, in upper or lower case.
 
 gRPC reads only the lower-case names, and Python's own functions support no address ranges in NO_PROXY. Both would use a
 proxy even for this machine. So all connections of Umbel decide it here.
+
+A password stays in the proxy's URL. gRPC and aiohttp send it, in `grpc.connection`, `http.connection` and the
+operator's `tunnel.dial`.
 """
 
 from __future__ import annotations
@@ -54,8 +57,8 @@ def checked(name: str, url: str, schemes: tuple[str, ...] = ("http",)) -> str:
         raise ProxyError(f"{name}: Umbel does not support {scheme} proxies; write http://host:port")
     with contextlib.suppress(ValueError):
         parts = urlsplit(url)
-        ends_early = "@" in parts.path + parts.query + parts.fragment
-        if scheme in schemes and parts.hostname and parts.port != 0 and not ends_early:
+        has_unescaped_password = "@" in parts.path + parts.query + parts.fragment
+        if scheme in schemes and parts.hostname and parts.port != 0 and not has_unescaped_password:
             return url.replace("\\", "%5C")  # as in DOMAIN\user, which aiohttp refuses
     raise ProxyError(
         f"{name}: not a proxy's URL; write http://host:port or http://user:password@host:port, "

@@ -82,8 +82,8 @@ class TurnQueue:
     def _restore_ranks(self, went_first: str) -> None:
         """Gives their own rank back to the jobs that stepped back for this one, directly or through other jobs."""
         for uid, turn in self._turns.items():
-            if went_first in turn.passing:
-                self._turns[uid] = replace(turn, stepped_back=None, passing=frozenset())
+            if went_first in turn.yielded_to:
+                self._turns[uid] = replace(turn, stepped_back=None, yielded_to=frozenset())
                 self._wake(uid)
                 self._restore_ranks(uid)
 
@@ -104,4 +104,4 @@ def _seen_by_others(turn: Turn | None) -> object:
     if turn is None:
         return None
     request = turn.request
-    return turn.stage, turn.rank, turn.found, turn.busy, request.needs, request.lacks, request.trains
+    return turn.stage, turn.rank, turn.lacked, turn.busy, request.needs, request.lacks, request.trains

@@ -20,7 +20,7 @@ from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
 from umbel_operator.hub.planning.needed_silos import counting, denials, needed
 from umbel_operator.hub.planning.observed import Object, Observed, SiloState
-from umbel_operator.hub.planning.turns import ANYTHING, PLACE, Request, Turn, next_turn
+from umbel_operator.hub.planning.turns import ANYTHING, CLIENT_SLOT, Request, Turn, next_turn
 from umbel_operator.hub.silos.participants import SiloStatus, named
 
 ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
@@ -201,7 +201,7 @@ def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
     """Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own."""
     asked = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
     devices = {name for name, amount in asked.items() if "/" in name and str(amount) != "0"}
-    places = {PLACE} if site.max_clients is not None else set()
+    places = {CLIENT_SLOT} if site.max_clients is not None else set()
     return frozenset({name for name in devices if not name.startswith("umbel.dev/")} | places)
 
 

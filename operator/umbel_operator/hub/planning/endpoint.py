@@ -42,7 +42,7 @@ def endpoint(job: FederatedJob, observed: Observed, before: str = "") -> tuple[s
         case "Gateway":
             host, port = _gateway(job, observed, before)
             waiting = f"an address of Gateway {expose.gateway_ref.name if expose.gateway_ref else ''}"
-    if not host or host == "None" or not port:
+    if not host or host == "None" or not port:  # "None" is the cluster IP of a headless Service
         return None, waiting
     scheme = next(iter(job.spec.server.ports))
     return f"{scheme}://{join(host, port)}", _refused_route(observed)
@@ -51,7 +51,9 @@ def endpoint(job: FederatedJob, observed: Observed, before: str = "") -> tuple[s
 def _refused_route(observed: Observed) -> str:
     """Returns what the server waits for if its Gateway has refused a route, else ""."""
     for (kind, _, name), live in observed.objects.items():
-        for parent in (live.get("status") or {}).get("parents", ()) if kind == "TLSRoute" else ():
+        if kind != "TLSRoute":
+            continue
+        for parent in (live.get("status") or {}).get("parents", ()):
             for said in parent.get("conditions") or ():
                 if said["type"] in ("Accepted", "ResolvedRefs") and said["status"] == "False":
                     return f"the Gateway to accept TLSRoute {name} ({said['reason']}: {said['message']})"

@@ -1,4 +1,7 @@
-"""Finds out which silos a job needs to go on: its quorum, or before that all the silos of its preparation. Pure."""
+"""Finds out which silos a job needs to go on: its quorum, or before that all the silos of its preparation. Pure.
+
+The default of the quorum is in `umbel.manifest.resolve`.
+"""
 
 from __future__ import annotations
 

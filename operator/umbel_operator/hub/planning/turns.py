@@ -4,7 +4,7 @@ Two jobs that each hold one silo's GPU and wait for the other's would wait forev
 devices a silo has, so it finds out by trying: one job at a time, the oldest first, starts its clients, and is admitted
 once none of them waits for room. Jobs that need nothing scarce in common do not wait for each other.
 
-A job needs in a silo the devices that its manifest names there, a place if the site limits its clients, and whatever
+A job needs in a silo the devices that its manifest names there, a slot if the site limits its clients, and whatever
 its client was found to lack. It waits only for older jobs that are not admitted, and for admitted ones. An admitted job
 trains and ends, or else it steps back after a while. So there is no deadlock.
 """
@@ -16,10 +16,10 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Literal
 
-PLACE = "place"  # one of the site's maxClients
+CLIENT_SLOT = "place"  # one of the site's maxClients
 ANYTHING = "*"  # something that every client uses, such as memory
 
-START_SECONDS = 120.0  # a silo's scheduler has placed a client, or has said that it cannot, within this time
+START_SECONDS = 120.0  # a silo's scheduler has scheduled a client, or has said that it cannot, within this time
 LEAVE_SECONDS = 120.0  # a client that was told to stop has left its silo within this time
 STALL_SECONDS = 300.0  # how long an admitted job may stay below its quorum while another one waits for it
 
@@ -31,49 +31,36 @@ Needs = Mapping[str, frozenset[str]]  # by silo
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a job asks of its silos, and how far its clients have come. Times are Unix times.
-
-    ``needs``: has an entry for every member. ``limits``: the maxClients of those that have one. ``lacks``: what clients
-    that cannot be placed wait for. ``unclear``: silos that do not know the state of their client now. ``starting``:
-    silos that have not placed their client yet. ``admitted``, ``begun``: the job's status says that it is admitted, and
-    that it has committed a round. ``queued``: it only waits for the queues of its sites. ``loading``: enough clients
-    run, or are being started.
-    """
+    """What a job asks of its silos, and how far its clients have come."""
 
     uid: str
     rank: tuple[float, str, str]  # time of creation, namespace, name
-    needs: Needs
-    limits: Mapping[str, int] = field(default_factory=dict)
-    lacks: Needs = field(default_factory=dict)
-    unclear: frozenset[str] = frozenset()
-    starting: frozenset[str] = frozenset()
-    asking: bool = False
-    admitted: bool = False
-    begun: bool = False
+    needs: Needs  # has an entry for each of its silos
+    limits: Mapping[str, int] = field(default_factory=dict)  # the maxClients of the silos that have one
+    lacks: Needs = field(default_factory=dict)  # the resources for which unscheduled clients wait
+    unclear: frozenset[str] = frozenset()  # silos that do not know the state of their client now
+    starting: frozenset[str] = frozenset()  # silos that have not scheduled their client yet
+    asking: bool = False  # its silos have not answered yet
+    admitted: bool = False  # the job's status says so
+    begun: bool = False  # it has committed a round
     trains: bool = False
-    queued: bool = False
-    loading: bool = False
+    queued: bool = False  # it waits only for the queues of its sites
+    loading: bool = False  # enough clients run, or are being started
 
 
 @dataclass(frozen=True)
 class Turn:
-    """A job's position in the queue.
-
-    ``since``: when it began to try, or, once admitted, when it last stopped training; None while it trains. ``found``:
-    all that its clients have lacked since it last trained. ``busy``: the silos for which it waits. ``stepped_back``:
-    when it let the jobs in ``passing`` go first. ``patience``: how long it may stay below its quorum. ``until``: when
-    time alone may change something.
-    """
+    """A job's position in the queue. Times are Unix times."""
 
     request: Request
     stage: Stage
-    since: float | None = None
-    found: Needs = field(default_factory=dict)
-    busy: frozenset[str] = frozenset()
-    stepped_back: float | None = None
-    passing: frozenset[str] = frozenset()
-    patience: float = STALL_SECONDS
-    until: float | None = None
+    since: float | None = None  # when it began to try or, once admitted, last stopped training; None while it trains
+    lacked: Needs = field(default_factory=dict)  # all that its clients have lacked since it last trained
+    busy: frozenset[str] = frozenset()  # the silos for which it waits
+    stepped_back: float | None = None  # when it last let other jobs go first
+    yielded_to: frozenset[str] = frozenset()  # the uids of those jobs
+    patience: float = STALL_SECONDS  # how long it may stay below its quorum
+    until: float | None = None  # when time alone may change something
 
     @property
     def rank(self) -> tuple[float, str, str]:
@@ -82,7 +69,7 @@ class Turn:
     @cached_property
     def competes(self) -> bool:
         """Whether the job needs anything that may be scarce. Most jobs without devices do not."""
-        return bool(self.found) or any(self.request.needs.values())
+        return bool(self.lacked) or any(self.request.needs.values())
 
     def runs_in(self, silo: str) -> bool:
         """Whether the job's client is to run in this silo."""
@@ -105,11 +92,11 @@ class JobQueue:
 def next_turn(request: Request, queue: JobQueue, now: float) -> Turn:
     """Returns the job's position, given that of all others."""
     before = queue.turns.get(request.uid) or Turn(request, "Admitted" if request.admitted else "Waiting")
-    still = {silo: names for silo, names in before.request.lacks.items() if silo in request.unclear}
-    if still:
-        request = replace(request, lacks={**still, **request.lacks})
-    lacking = {silo: before.found.get(silo, frozenset()) | names for silo, names in request.lacks.items()}
-    turn = replace(before, request=request, found={**before.found, **lacking}, busy=frozenset(), until=None)
+    last_known = {silo: names for silo, names in before.request.lacks.items() if silo in request.unclear}
+    if last_known:
+        request = replace(request, lacks={**last_known, **request.lacks})
+    lacking = {silo: before.lacked.get(silo, frozenset()) | names for silo, names in request.lacks.items()}
+    turn = replace(before, request=request, lacked={**before.lacked, **lacking}, busy=frozenset(), until=None)
     if turn.stage == "Admitted":
         return _while_admitted(turn, queue, now)
     if request.asking:
@@ -119,7 +106,7 @@ def next_turn(request: Request, queue: JobQueue, now: float) -> Turn:
 
 def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
-    busy = _needed_by_an_older_job(turn, queue) or _without_a_place(turn, queue)
+    busy = _needed_by_an_older_job(turn, queue) or _without_a_slot(turn, queue)
     if busy:
         return replace(turn, stage="Waiting", since=None, busy=busy)
     blocked = _blocked(turn, queue, now)
@@ -134,7 +121,7 @@ def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
 def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
     if request.trains or request.queued:
-        return replace(turn, since=None, found={} if request.trains else turn.found)
+        return replace(turn, since=None, lacked={} if request.trains else turn.lacked)
     since = now if turn.since is None else turn.since
     blocked = _blocked(turn, queue, now)
     if blocked and not request.begun:  # a job that was admitted at the same time has taken the room
@@ -142,19 +129,19 @@ def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     if now < since + turn.patience:
         return replace(turn, since=since, until=since + turn.patience)
     waiting = frozenset(other.request.uid for other in queue.others(turn) if _waits_for(other, turn))
-    if waiting:
-        # Clients that run may only need long to load their data. They get more time in each turn, or they never would.
-        patience = 2 * turn.patience if request.loading else turn.patience
-        turn = replace(turn, stepped_back=now, passing=waiting, patience=patience)
-    elif not blocked:
+    if not waiting and not blocked:
         return replace(turn, since=since)
+    if waiting:
+        # The time doubles with each turn, so that clients which are slow to load their data finish in the end.
+        patience = 2 * turn.patience if request.loading else turn.patience
+        turn = replace(turn, stepped_back=now, yielded_to=waiting, patience=patience)
     return replace(turn, stage="Waiting", since=None, until=now)
 
 
 def _needed_by_an_older_job(turn: Turn, queue: JobQueue) -> frozenset[str]:
     """Returns the silos in which one of the jobs that go first needs the same as this one."""
     for other in queue.others(turn):
-        goes_first = other.stage != "Admitted" or other.request.uid in turn.passing
+        goes_first = other.stage != "Admitted" or other.request.uid in turn.yielded_to
         if goes_first and (turn.competes or other.competes) and other.rank < turn.rank:
             shared = turn.request.needs.keys() & other.request.needs.keys()
             contested = frozenset(silo for silo in shared if _overlap(_needs(turn, silo), _needs(other, silo)))
@@ -163,7 +150,7 @@ def _needed_by_an_older_job(turn: Turn, queue: JobQueue) -> frozenset[str]:
     return frozenset()
 
 
-def _without_a_place(turn: Turn, queue: JobQueue) -> frozenset[str]:
+def _without_a_slot(turn: Turn, queue: JobQueue) -> frozenset[str]:
     admitted = [other for other in queue.others(turn) if other.stage == "Admitted"] if turn.request.limits else []
     limits = turn.request.limits.items()
     return frozenset(silo for silo, limit in limits if sum(other.runs_in(silo) for other in admitted) >= limit)
@@ -192,8 +179,8 @@ def _holds(turn: Turn, silo: str) -> bool:
 
 def _waits_for(waiting: Turn, holder: Turn) -> bool:
     if waiting.stage == "Waiting":
-        has_its_place = any(PLACE in holder.request.needs.get(silo, ()) for silo in waiting.busy)
-        return has_its_place or holder.request.uid in waiting.passing
+        has_its_slot = any(CLIENT_SLOT in holder.request.needs.get(silo, ()) for silo in waiting.busy)
+        return has_its_slot or holder.request.uid in waiting.yielded_to
     return any(_holds(holder, silo) for silo in waiting.request.lacks)
 
 
@@ -209,7 +196,7 @@ def _was_just_vacated(silo: str, queue: JobQueue, now: float) -> bool:
 
 def _needs(turn: Turn, silo: str) -> frozenset[str]:
     named = turn.request.needs[silo]
-    return named | turn.found[silo] if silo in turn.found else named
+    return named | turn.lacked[silo] if silo in turn.lacked else named
 
 
 def _overlap(one: frozenset[str], other: frozenset[str]) -> bool:

@@ -14,7 +14,7 @@ from umbel_operator.client_schema import lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object, SiloState
-from umbel_operator.hub.planning.turns import PLACE
+from umbel_operator.hub.planning.turns import CLIENT_SLOT
 
 NAMED = 20  # the most silos that one message names
 
@@ -112,7 +112,7 @@ def _silo_status(
     else:
         reason = ready.get("reason") or reasons.NO_REPORT
         is_ready = ready.get("status") == "True"
-    lacks = (PLACE,) if ready.get("reason") == reasons.WAITING_FOR_TURN else lacking_resources(ready)
+    lacks = (CLIENT_SLOT,) if ready.get("reason") == reasons.WAITING_FOR_TURN else lacking_resources(ready)
     failure = Failure.read(((client or {}).get("status") or {}).get("failure"))
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.
     member = accepted.get("status") != "False"

@@ -16,8 +16,10 @@ from umbel.tensors.checkpoint_names import more_layers
 
 
 def converted(module: torch.nn.Module, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
-    """Returns the values that `from_pretrained` finds in the files for tensors which have another name there,
-    and whether it expects all the others. It knows which are obsolete, such as GPT-2's attention masks.
+    """Loads the tensors whose names in the checkpoint differ from their names in the module.
+
+    Returns those tensors, and whether the checkpoint has no unexpected ones. transformers knows which tensors are only
+    obsolete, such as GPT-2's attention masks.
 
     Values that are only renamed stay mapped from their file, and take no memory. Returns None for a module that is not
     of transformers. Raises Unsupported for layers that neither the module nor the library expects.
@@ -28,25 +30,29 @@ def converted(module: torch.nn.Module, files: Sequence[Path]) -> tuple[dict[str,
         return None
     stored = {name: tensor for file in files for name, tensor in load_file(file).items()}
     own = by_plain_name(model)
-    groups = list(names_by_tensor(own))
-    lacking = [names[0] for names in groups if stored.keys().isdisjoint(names)]
+    tied_names = list(names_by_tensor(own))
+    lacking = [names[0] for names in tied_names if stored.keys().isdisjoint(names)]
     if not (lacking or more_layers(stored, own)):
+        if stored.keys() <= own.keys():
+            return {}, True
         try:
-            return {}, stored.keys() <= own.keys() or not _from_pretrained(model, stored)[1]["unexpected_keys"]
+            _, loading_info = _from_pretrained(model, stored)
+            return {}, not loading_info["unexpected_keys"]
         except Exception:  # a subclass may take other arguments; its tensors are all there
             return {}, False
-    loaded, found = _from_pretrained(model, stored)
+    loaded, loading_info = _from_pretrained(model, stored)
     prefix = f"{model.base_model_prefix}."
-    unexpected = found["unexpected_keys"]  # with or without the prefix
+    unexpected = loading_info["unexpected_keys"]  # with or without the prefix
     fault = more_layers({n.removeprefix(prefix) for n in unexpected}, {n.removeprefix(prefix) for n in own})
     if fault:
         raise Unsupported(fault)
-    made_up = {*found["missing_keys"], *(name for name, *_ in found["mismatched_keys"])}
+    newly_initialized = {*loading_info["missing_keys"], *(name for name, *_ in loading_info["mismatched_keys"])}
     values = by_plain_name(loaded)
-    for names in groups:  # if the library has untied them, the caller has to see all values
+    for names in tied_names:  # if transformers has untied shared weights, each copy is returned
         if len({values[name].data_ptr() for name in names if name in values}) > 1:
             lacking += [name for name in names if name not in stored]
-    return {name: as_sent(values[name]) for name in lacking if name in values and name not in made_up}, not unexpected
+    renamed = {name: as_sent(values[name]) for name in lacking if name in values and name not in newly_initialized}
+    return renamed, not unexpected
 
 
 def _from_pretrained(model: Any, stored: dict[str, torch.Tensor]) -> Any:

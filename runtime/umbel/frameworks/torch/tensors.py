@@ -54,8 +54,8 @@ def refuse_sharded(model: torch.nn.Module | Mapping[str, Any], fault: str = SHAR
     """Raises Unsupported if a module or a `state_dict` is spread over ranks. A tensor of it has no memory of its own to
     read, or only a part of the values."""
     fsdp = sys.modules.get("torch.distributed.fsdp")
-    tensors = sys.modules.get("torch.distributed.tensor")
-    kinds = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (tensors, "DTensor"))
+    dtensor = sys.modules.get("torch.distributed.tensor")
+    kinds = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (dtensor, "DTensor"))
     sharded = tuple(getattr(package, name) for package, name in kinds if hasattr(package, name))
     if not sharded:
         return
@@ -82,6 +82,7 @@ def names_by_tensor(tensors: Mapping[str, torch.Tensor]) -> list[list[str]]:
 
 
 def plain(name: str, wrappers: list[str]) -> str:
+    """Returns a tensor's name without the prefixes that DDP and torch.compile add."""
     for path in sorted(wrappers, key=len, reverse=True):
         inner = f"{path}.module." if path else "module."
         if name.startswith(inner):

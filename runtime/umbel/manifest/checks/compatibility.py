@@ -1,4 +1,4 @@
-"""The table of settings that are incompatible with a strategy.
+"""The table of settings that are incompatible with a strategy. Other combinations are checked in `consistency`.
 
 The manifest's refusals, the CRD's rules (hack/crdgen.py) and the matrix in docs/reference/algorithms.md come from
 `CONFLICTS`, so they have the same verdicts and the same words. A combination belongs here only if it can never give a

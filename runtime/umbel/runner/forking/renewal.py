@@ -59,8 +59,8 @@ def place(descriptors: Sequence[int], numbers: Sequence[int]) -> None:
 
 
 def reopen_streams() -> None:
-    """Makes the standard streams as Python does at its start. The fork server's remember that they can seek, as
-    /dev/null can, and that they are no terminal."""
+    """Makes the standard streams as Python does at its start. The streams inherited from the fork server were opened
+    on /dev/null, so they still report that they can seek and are no terminal."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         old = getattr(sys, name)
         raw = io.FileIO(number, old.mode, closefd=False)

@@ -35,7 +35,7 @@ def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
     if plan.given_data:
         datasets.check_read(plan.job)
     _check_test_set(plan)
-    _check_work(plan)
+    _check_device_speed(plan)
     for name, path in (plan.settings.data or {}).items():
         paths = _paths(plan, name, path)
         for found in paths if local else ():
@@ -50,7 +50,7 @@ def _check_test_set(plan: SimulationPlan) -> None:
         raise CliError("test: needs a whole global model, but spec.model.localParameters is given; leave one out")
 
 
-def _check_work(plan: SimulationPlan) -> None:
+def _check_device_speed(plan: SimulationPlan) -> None:
     device = plan.device
     if device.examples is None:
         if device.epochs is not None:
@@ -58,7 +58,10 @@ def _check_work(plan: SimulationPlan) -> None:
         return
     if not plan.typical_seconds:
         raise CliError("device.examples: has no effect without device.seconds or device.trace; give one of them")
-    for name in [CENTRAL] if plan.baseline == "central" else plan.names or [plan.name(0)]:
+    clients = plan.names or [plan.name(0)]
+    if plan.baseline == "central":
+        clients = [CENTRAL]
+    for name in clients:
         epochs = plan.epochs(name)
         if not isinstance(epochs, int | float) or epochs <= 0:
             fault = f"spec.app.config has no number above 0 under {device.epochs or 'epochs'!r}"
@@ -71,13 +74,11 @@ def _paths(plan: SimulationPlan, name: str, path: str) -> list[Path]:
     if not plan.silos and name == settings.dataset:
         paths = [plan.dataset_for(plan.name(n)).path for n in (0, plan.population - 1)]
         return [path for path in paths if path]
-    known = [
-        dataset
-        for dataset in (*(plan.silos.values() or [settings.dataset]), settings.central, settings.test)
-        if dataset
-    ]
-    numbered = re.escape(plan.dataset).replace(re.escape(CLIENT), "[1-9][0-9]*")
-    if name not in known and (plan.silos or not re.fullmatch(numbered, name)):
+    client_datasets = plan.silos.values() or [settings.dataset]
+    known = [dataset for dataset in (*client_datasets, settings.central, settings.test) if dataset]
+    with_any_number = re.escape(plan.dataset).replace(re.escape(CLIENT), "[1-9][0-9]*")
+    is_of_numbered_client = not plan.silos and re.fullmatch(with_any_number, name)
+    if name not in known and not is_of_numbered_client:
         raise CliError(f"data {name}={path}: no client's dataset is called {name!r}; {nearest(name, known)}")
     return [Path(path)]
 
@@ -88,7 +89,9 @@ def check_memory(plan: SimulationPlan, update_bytes: int) -> None:
     cohort = plan.job.spec.rounds.updates or 0
     if plan.baseline or strategy.name not in SINGLE_UPDATES:
         return
-    needed = cohort * update_bytes + (PAIR_BYTES * cohort**2 if "faulty" in strategy.parameters else 0)
+    needed = cohort * update_bytes
+    if "faulty" in strategy.parameters:  # Krum and its kind also keep the distance of each pair of updates
+        needed += PAIR_BYTES * cohort**2
     limit = memory_limit()
     if needed > limit:
         fault = f"{strategy.name} needs {in_bytes(needed)} of memory for {cohort:,} updates a round"

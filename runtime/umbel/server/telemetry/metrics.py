@@ -1,4 +1,4 @@
-"""The server's Prometheus metrics.
+"""The server's Prometheus metrics. Each is declared in `metric_names`.
 
 Numbers that come from members are collected in `Traffic` and `RoundRecord`, and get here in one step when they are
 published. This happens on the event loop, which also answers Prometheus, so that no answer contains half of a round.

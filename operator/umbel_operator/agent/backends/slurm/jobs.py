@@ -49,7 +49,7 @@ class SlurmJobs:
         wanted = job_name(silo, start.token)
         known = (*self.queue, *(job for job in self.history.values() if job_status(job).phase is JobPhase.ENDED))
         found = [job for job in known if job.name == wanted]
-        # In a federation of clusters, several may list the job. The cluster that runs it knows most.
+        # In a federation of clusters, several may list the job. Those that do not run it say REVOKED.
         return min(found, key=lambda job: job.state == REVOKED, default=None)
 
     def others(self, folder: Path, silo: str, tokens: Iterable[str]) -> list[BatchJob]:

@@ -1,8 +1,9 @@
 """Carries what a script's own hooks of Lightning change during a training: learning rates, modes and frozen layers.
 
-Such a hook is not replayed, and the next round has a new optimizer and the factory's modes. So Umbel compares the end
-of a round with its beginning, and keeps the difference in the silo's committed state. The evaluation of the
-global model calls the validation hooks once more than a plain script does, so what they change there is undone.
+Each round begins with a new optimizer, and with the initial train/eval and requires_grad flags. The script's hooks are
+not run again for earlier epochs. So Umbel compares the end of a round with its beginning, and keeps the difference in
+the silo's committed state. The evaluation of the global model calls the validation hooks once more than a plain script
+does, so what they change there is undone.
 """
 
 from __future__ import annotations
@@ -58,12 +59,12 @@ class HookChanges:
         self._ctx = ctx
         self._state = state
         self._stored = json.loads(bytes(state[NAME])) if NAME in state else {}
-        self._configured = self._settings()
+        self._initial_settings = self._settings()
         self._modes_at: dict[str, dict[str, bool]] = {}  # before and after the module's `on_train_start`
         self._end = Position()
         self.parts: list[TrainerPart] = []  # restored and stored at the same moments
-        self._expected: Settings = []  # as the last step of a scheduler has left them
-        self._by_hook = False  # something else has changed them, in this round or an earlier one
+        self._scheduled_settings: Settings = []
+        self._changed_by_hook = False  # in this round or an earlier one
         self._within_epoch = False
         self._finetunes = False
 
@@ -71,7 +72,8 @@ class HookChanges:
     def carried(self, begin: Position, end: Position, finetunes: bool) -> Iterator[None]:
         """``begin`` and ``end``: the round's place in the whole training. ``finetunes``: a callback that is replayed
         may set learning rates."""
-        self._within_epoch = bool(begin.rest) and self._stored.get("epoch", begin.epochs) == begin.epochs
+        begins_mid_epoch = bool(begin.rest)
+        self._within_epoch = begins_mid_epoch and self._stored.get("epoch", begin.epochs) == begin.epochs
         self._end = end
         self._finetunes = finetunes
         hooks = {
@@ -96,26 +98,27 @@ class HookChanges:
         self._restore_modes(BEFORE_START)
         replayed = self._settings()
         hook()
-        self._by_hook = bool(self._trainer.lr_scheduler_configs) and self._settings() != replayed
+        self._changed_by_hook = bool(self._trainer.lr_scheduler_configs) and self._settings() != replayed
         self._restore_modes(AFTER_START)
         for part in self.parts:
             part.restore()
-        self._restore()
+        self._restore_settings()
 
     def _epoch_start(self, hook: Callable[[], None]) -> None:
         hook()
         if self._within_epoch:  # the last round has called it for this epoch already
             self._within_epoch = False
-            self._restore()
+            self._restore_settings()
 
     def _scheduler_step(self, hook: Callable[..., None], *arguments: Any) -> None:
-        self._by_hook |= self._settings() != self._expected
+        self._changed_by_hook |= self._settings() != self._scheduled_settings
         hook(*arguments)
-        self._expected = self._settings()
+        self._scheduled_settings = self._settings()
 
     def _epoch_end(self, hook: Callable[[], None]) -> None:
         trainer = self._trainer
-        if not (trainer.is_last_batch or self._ctx._progress.cut):
+        cut_by_deadline = self._ctx._progress.cut
+        if not (trainer.is_last_batch or cut_by_deadline):
             if self._end.rest and self._end.epochs == trainer.current_epoch:
                 self._store()  # the next round goes on with this epoch, and calls the hook again
                 hook()
@@ -136,15 +139,15 @@ class HookChanges:
             elif name in parameters:
                 parameters[name].requires_grad_(mode)
 
-    def _restore(self) -> None:
-        if self._stored.get("configured") == self._configured:  # else the script has chosen others for this round
-            by_position = self._finetunes or self._trainer.lr_scheduler_configs
-            if not by_position or self._stored["next_round"] == self._ctx.round:
+    def _restore_settings(self) -> None:
+        if self._stored.get("configured") == self._initial_settings:  # else the script has chosen new ones
+            schedule_sets_rates = self._finetunes or self._trainer.lr_scheduler_configs
+            if not schedule_sets_rates or self._stored["next_round"] == self._ctx.round:
                 self._set(self._stored["settings"])
-                self._by_hook = True
+                self._changed_by_hook = True
             elif not self._finetunes:
                 self._ctx._progress.remarks += (RATE_LOST,)
-        self._expected = self._settings()
+        self._scheduled_settings = self._settings()
 
     def _store(self) -> None:
         for part in self.parts:
@@ -154,16 +157,19 @@ class HookChanges:
             modes = {name: mode for name, mode in self._modes().items() if mode != earlier.get(name, mode)}
             if modes:
                 stored[moment] = modes
-        if not self._schedule_begins_again() and (self._by_hook or self._settings() != self._expected):
+        if not self._schedule_begins_again() and (
+            self._changed_by_hook or self._settings() != self._scheduled_settings
+        ):
             next_round = None if self._ctx._progress.cut else self._ctx.round + 1
-            stored |= {"configured": self._configured, "settings": self._settings(), "next_round": next_round}
+            stored |= {"configured": self._initial_settings, "settings": self._settings(), "next_round": next_round}
         self._state.pop(NAME, None)
         if stored:
             stored["epoch"] = self._trainer.current_epoch
             self._state[NAME] = np.frombuffer(json.dumps(stored).encode(), np.uint8)
 
     def _schedule_begins_again(self) -> bool:
-        """Whether there is a scheduler that is not replayed. One that Lightning does not know has marked the groups."""
+        """Whether there is a scheduler that is not replayed. A scheduler that Lightning does not know is recognized by
+        the ``initial_lr`` that it has added to the parameter groups."""
         configs = self._trainer.lr_scheduler_configs
         known = [config.scheduler.optimizer for config in configs]
         groups = [
@@ -200,16 +206,16 @@ def _numbers(group: dict[str, Any]) -> dict[str, float]:
 def numbers_put_back(module: Any, notices: set[Remark]) -> Iterator[None]:
     """Undoes the block's changes to the numbers among the module's attributes.
 
-    If a flag or another object has changed too, all stay. A number may describe the object, and the flag may guard
-    something that must be done only once. ``notices`` then gets one that names both.
+    If a flag or another object has changed too, nothing is undone: a number may describe the object, and the flag may
+    guard something that must be done only once. ``notices`` then gets a notice that names both.
     """
     metric = sys.modules["torchmetrics"].Metric  # Lightning has imported it
-    tables = [vars(part) for part in module.modules() if not isinstance(part, metric)]
-    before = [_marks(table) for table in tables]
+    namespaces = [vars(part) for part in module.modules() if not isinstance(part, metric)]
+    before = [_marks(namespace) for namespace in namespaces]
     try:
         yield
     finally:
-        changed = [changes(marks, _marks(table)) for marks, table in zip(before, tables, strict=True)]
+        changed = [changes(marks, _marks(namespace)) for marks, namespace in zip(before, namespaces, strict=True)]
         kinds = [(name, {*map(type, pair)}) for pairs in changed for name, pair in pairs.items()]
         others = [name for name, types in kinds if types & {ObjectMark, bool}]
         numbers = [name for name, types in kinds if not types & {ObjectMark, bool}]
@@ -221,14 +227,14 @@ def numbers_put_back(module: Any, notices: set[Remark]) -> Iterator[None]:
             )
             notices.add(Remark(f"{numbers[0]} changed in evaluation", text))
         elif numbers:
-            for table, pairs in zip(tables, changed, strict=True):
+            for namespace, pairs in zip(namespaces, changed, strict=True):
                 for name, (old, _) in pairs.items():
                     if old is ABSENT:
-                        del table[name]
+                        del namespace[name]
                     else:
-                        table[name] = old
+                        namespace[name] = old
 
 
-def _marks(table: dict[str, Any]) -> dict[str, Any]:
-    buffers = {name: table["_buffers"].get(name) for name in table.get("_non_persistent_buffers_set", ())}
-    return {name: mark(value) for name, value in (table | buffers).items() if name not in OF_FRAMEWORKS}
+def _marks(namespace: dict[str, Any]) -> dict[str, Any]:
+    buffers = {name: namespace["_buffers"].get(name) for name in namespace.get("_non_persistent_buffers_set", ())}
+    return {name: mark(value) for name, value in (namespace | buffers).items() if name not in OF_FRAMEWORKS}
