@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import pickle
 import random
 import tracemalloc
@@ -12,7 +13,10 @@ from typing import Any
 
 import numpy as np
 import pytest
+from commands import umbel as command
+from safetensors.numpy import load_file
 
+from umbel.client import notices
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.loader import load
 from umbel.client.scripts.start import SharedModel
@@ -20,6 +24,7 @@ from umbel.client.state import ClientFiles
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import DeclinedReply, TaskRequest, TrainingReply
 from umbel.core.task_batch import JoinedJob
+from umbel.runner.simulated import simulation_checkpoints
 from umbel.script.checkpoint import KeptObjects, LoopPosition
 from umbel.sdk.context import Dataset
 from umbel.tensors.layout import Layout
@@ -108,6 +113,20 @@ def test_an_update_that_travels_does_not_count_without_its_state(tmp_path: Path)
     run = study.run("counting.py", "{data}")
     assert outcomes(run)[:3] == ["Committed", "Abandoned", "Committed"]
     assert (run.model["w"] == 1 + 2 + 3 + 4).all()
+
+
+@pytest.mark.process
+def test_a_full_disk_leaves_the_residual_and_a_clients_state_as_they_were(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0])
+    spec = {"rounds": 3, "compression": {"updates": "Int4"}, "evaluation": {"everyRounds": 0}}
+    steady = study.run("stateful:app", **spec)
+    study.mark("silo-1", "full")
+    run = study.run("stateful:app", **spec)
+    assert outcomes(run) == ["Committed", "Abandoned", "Committed", "Committed"]
+    np.testing.assert_array_equal(run.model["w"], steady.model["w"])
+    told = next(run.path.rglob(notices.FILE)).read_text()
+    assert "make room there" in told
+    assert "a new process" not in told
 
 
 @pytest.mark.process
@@ -235,3 +254,24 @@ def test_the_base_of_an_inner_peft_model_stays_unless_the_job_has_it() -> None:
     assert base in dict(earlier.get())
     with pytest.raises(ScriptError, match="is trained, but is not in the job's model"):
         new.digest()
+
+
+@pytest.mark.frameworks
+def test_a_stopped_simulation_goes_on_sending_its_frozen_base(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Release 0.4.0 did not recognize a peft model inside another module."""
+    save = simulation_checkpoints.Checkpoints.save_if_due
+
+    def save_and_stop(*arguments: Any) -> None:
+        save(*arguments)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(simulation_checkpoints, "EVERY_SECONDS", 0)
+    monkeypatch.setattr(simulation_checkpoints.Checkpoints, "save_if_due", save_and_stop)
+    with contextlib.suppress(KeyboardInterrupt):
+        Study(tmp_path, [0]).simulate("inner_peft.py", "{data}")
+    monkeypatch.undo()
+    monkeypatch.setenv("INNER_PEFT", "1")
+    command("simulate", "--resume", tmp_path / "run-0")
+    model = load_file(tmp_path / "run-0/model.safetensors")
+    assert model["0.bias"] == 1
+    assert model["1.bias"] == 1 + 2 + 3

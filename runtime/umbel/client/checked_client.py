@@ -6,6 +6,7 @@ explanation goes to the silo's own log. The server is told that the silo decline
 
 from __future__ import annotations
 
+import errno
 import logging
 from bdb import BdbQuit
 from collections.abc import Callable
@@ -180,7 +181,10 @@ class CheckedClient(UserCodeCaller):
         may_be_best = isinstance(result, EvaluationReply) and task.best_round is not None
         if may_be_best and self.files is not None and self._participant.has_own_models:
             evaluated = self._participant.own_parameters(self._batch(task, state))
-            self.files.best_personal.propose(evaluated, task.round)
+            try:
+                self.files.best_personal.propose(evaluated, task.round)
+            except OSError as error:
+                return self._decline_if_full(task, error)
         return result
 
     def store(self) -> Result:
@@ -197,8 +201,20 @@ class CheckedClient(UserCodeCaller):
             self._notices.tell(notices.CODE, str(error))
             self._notices.code_failed(True)
             return DeclinedReply("the script's checkpoint was not written", failure=self._failure(error))
-        self.files.propose(task, state, reply.receipt)
+        try:
+            self.files.propose(task, state, reply.receipt)
+        except OSError as error:
+            return self._decline_if_full(task, error)
         return reply
+
+    def _decline_if_full(self, task: TaskRequest, error: OSError) -> DeclinedReply:
+        """Raises any other error of the disk again, since a new mount may cure it."""
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+            raise error
+        text = f"the state could not be written to {self._info.state} ({error.strerror}); make room there"
+        log.error("round %d: %s", task.round, text)
+        self._notices.tell(notices.ROUND, text)
+        return DeclinedReply("its disk is full")
 
     def _remove_old_checkpoints(self, task: TaskRequest) -> None:
         if self.files is not None and isinstance(self._app, ScriptClient):

@@ -71,9 +71,10 @@ def _digest(state: State) -> str:
 def _script_checkpoint(path: Path) -> Path | None:
     """Returns the folder to which the state in this file refers."""
     try:
+        _metadata(path)  # checks the header
         reference = _read_state(path)[silo_state.USER + checkpoints.REFERENCE]
         return checkpoints.referred_to(reference, path.parent / checkpoints.FOLDER).folder
-    except (KeyError, ValueError):  # it has none, or is damaged, which is found if it is ever used
+    except (KeyError, ValueError, DamagedState):  # it has none, or is damaged, which is found if it is ever used
         return None
 
 
@@ -114,7 +115,13 @@ class ClientFiles:
         files.replace(self.directory / CONTINUED, earlier.uid.encode(), durable=True)
 
     def _find(self, path: Path, generation: str) -> None:
-        metadata = _metadata(path)
+        try:
+            metadata = _metadata(path)
+        except DamagedState:
+            if path.name == PENDING:  # without its receipt, nobody can tell whether it counts
+                raise
+            self._generations.add(int(generation))  # `_read` raises if it is ever used
+            return
         if metadata.get("job_uid") != self._uid:
             path.unlink()
             return
@@ -179,6 +186,9 @@ class ClientFiles:
             return 0
         receipt = receipt or self.receipt_for(task, state)
         metadata = {"job_uid": self._uid, "receipt": str(receipt), "task": task.token}
+        if self._pending != task.token:  # it will never count, and may take the room that this one needs
+            (self.directory / PENDING).unlink(missing_ok=True)
+            self._pending = None
         _write_state(self.directory / PENDING, state, metadata)
         self.receipt = receipt
         self._pending = task.token

@@ -31,7 +31,12 @@ def resource_warnings(job: FederatedJob, needs: JobNeeds) -> list[str]:
         resources = [one.resources for one in spec.silos] or [selected or Resources()]
         lowest = min(_memory_limit(one, SILO_MEMORY) for one in resources if ranks_in(one) == most_ranks(job))
         found.append(needs.silo.memory.shortfall(silo.MEMORY_SETTING, lowest))
-        found.append(needs.silo.volume.shortfall(f"{silo.VOLUME_SETTING}, if it is not set", int(parse(SILO_VOLUME))))
+        volume = needs.silo.volume
+        setting = f"{silo.VOLUME_SETTING}, if it is not set"
+        if spec.app.script:
+            volume = silo.with_checkpoints(volume, silo.TRAINER_COPIES * needs.transfers.exact)
+            setting += " (assuming the checkpoints of a trainer with AdamW)"
+        found.append(volume.shortfall(setting, int(parse(SILO_VOLUME))))
     return [line for line in found if line]
 
 

@@ -20,6 +20,8 @@ NETWORK_BYTES = 60 * MIB  # its buffers, for a large model
 RANK_BYTES = 35 * MIB  # the user's process, without the user's code
 SCRIPT_BYTES = 15 * MIB  # what Umbel imports and buffers in a script's process
 STORED_STATES = 4  # two committed ones, the pending one, and that of the best model
+ADAMW_COPIES = 2  # of the model, in a script's checkpoint
+TRAINER_COPIES = ADAMW_COPIES + 1  # a trainer also saves the weights
 # Client-side logic and TopK compute with whole float64 vectors. These are measured bytes for each trained weight.
 ALGORITHM_BYTES = 64
 TOPK_BYTES = 64
@@ -65,6 +67,11 @@ def silo_needs(query: Query, *, client_side_logic: bool, codec: str, ranks: int 
         memory=Need(shared, processes + shared + computing),
         volume=Need(model, MIB + results + STORED_STATES * state),
     )
+
+
+def with_checkpoints(volume: Need, nbytes: int) -> Need:
+    """Adds the checkpoints of a script, each of ``nbytes``."""
+    return Need(volume.least, volume.peak + STORED_STATES * nbytes)
 
 
 def check_silo(needs: SiloNeeds, state: Path) -> str:

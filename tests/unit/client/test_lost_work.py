@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from umbel.client import notices
 from umbel.client.running_task import RunningTask
 from umbel.client.usercode import remote
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
@@ -65,8 +66,20 @@ async def test_after_a_call_that_hangs_the_next_task_gets_a_new_process(tmp_path
 
 async def test_a_full_disk_is_not_blamed_on_the_code(tmp_path):
     async with joined(tmp_path) as code:
-        with pytest.raises(DiskFault, match="File too large; make room there"):
-            await code.perform(task(3))
+        declined = await code.perform(task(3))
+        assert isinstance(declined, pb.Decline)
+        assert not declined.HasField("failure")
+        assert isinstance(await code.perform(task(4)), pb.UpdateHeader)
+    assert "(File too large); make room there" in notices.read(tmp_path)[0][0].text
+
+
+async def test_a_damaged_header_is_named_in_a_notice(tmp_path):
+    (tmp_path / "private-pending.safetensors").write_bytes(b"no header")
+    with pytest.raises(DiskFault):
+        async with joined(tmp_path):
+            pass
+    (notice,), _ = notices.read(tmp_path)
+    assert "private-pending.safetensors is damaged or missing; stop the client, and restore" in notice.text
 
 
 async def test_a_server_cannot_have_a_module_of_its_choice_imported(tmp_path):

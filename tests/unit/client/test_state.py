@@ -108,11 +108,14 @@ def test_a_damaged_state_is_named(tmp_path, damage):
         train(tmp_path, 2, receipt)
 
 
-def test_a_changed_value_in_a_generation_that_is_not_used_does_no_harm(tmp_path):
+@pytest.mark.parametrize("damage", [lambda whole: b"no header", lambda whole: whole[:-1] + b"x"])
+def test_a_damaged_generation_does_harm_only_if_it_is_used(tmp_path, damage):
     _, receipt = train(tmp_path, 2, train(tmp_path, 1, 0)[1])
     path = tmp_path / "private-000001.safetensors"
-    path.write_bytes(path.read_bytes()[:-1] + b"x")
+    path.write_bytes(damage(path.read_bytes()))
     assert train(tmp_path, 3, receipt)[0] == 2
+    with pytest.raises(DamagedState, match=path.name):
+        ClientFiles(tmp_path, "uid").state_for(TaskRequest(True, 2, receipt=0))
 
 
 def test_changing_a_state_leaves_its_file_as_it_is(tmp_path):

@@ -178,6 +178,14 @@ def test_a_dry_run_measures_a_local_checkpoint(tmp_path: Path) -> None:
     assert model_size(from_file, tmp_path) == ModelSize(Layout.build([("w", "float32", (100,), False)]))
 
 
+def test_the_warning_about_a_silos_volume_counts_a_scripts_checkpoints() -> None:
+    assert not advice.resource_warnings(job(), job_needs(job(), bfloat16(0.05)))
+    scripted = job(app={"script": "train.py"})
+    (line,) = advice.resource_warnings(scripted, job_needs(scripted, bfloat16(0.05)))
+    assert line.startswith("state.size")
+    assert "needs about 1.2Gi" in line, "a model of 100 MB, and four checkpoints of 300 MB"
+
+
 def test_the_manuals_table_has_these_numbers() -> None:
     rows = []
     for billions in (0.25, 1, 3, 8):

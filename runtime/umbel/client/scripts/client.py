@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -64,6 +64,7 @@ class ScriptClient(Client):
     gpu_ranks = 1  # see `UserProcess`
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training
+    stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
         self._command = command
@@ -106,7 +107,8 @@ class ScriptClient(Client):
         model = process.started.model
         self._initial = model
         arrays |= {name: Buffer(arrays[name]) for name in model.buffers}
-        arrays |= {name: Frozen(arrays[name]) for name in model.frozen}
+        sent = {name for names in model.tied if any(name in self.stored for name in names) for name in names}
+        arrays |= {name: Frozen(arrays[name]) for name in model.frozen if name not in sent}
         arrays.tied = [names for names in model.tied if len(names) > 1]
         arrays.addresses = model.addresses or {}
         return arrays

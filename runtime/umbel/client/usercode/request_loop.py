@@ -15,7 +15,7 @@ from umbel.client.checked_client import AppError
 from umbel.client.environment.user_process import StartedBy, UserProcess
 from umbel.client.files import DamagedState
 from umbel.client.loader import LoadError, print_cause
-from umbel.client.notices import Notices
+from umbel.client.notices import ROUND, Notices
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup
 from umbel.client.usercode.training_requests import TrainingRequests
@@ -60,6 +60,7 @@ def _answer(method: Callable[[ChildMessage], Any], request: ChildMessage, setup:
         print_cause(error)
         return ChildMessage({"fault": str(error), "failure": Failure.of(error, setup.client).as_json()}, b"")
     except DamagedState as error:
+        Notices(Path(setup.state)).tell(ROUND, str(error))
         return ChildMessage({"fault": str(error), "disk": True}, b"")
     except OSError as error:
         fault = f"{setup.state}: {error.strerror or error}; make room there, or check its permissions"

@@ -22,7 +22,7 @@ from umbel.server.storage.model_uri import ModelUriError
 from umbel.sizing.advice import resource_warnings, timeout_warnings
 from umbel.sizing.job import JobNeeds, Transfers, job_needs, most_ranks
 from umbel.sizing.need import as_quantity
-from umbel.sizing.silo import STORED_STATES
+from umbel.sizing.silo import ADAMW_COPIES, TRAINER_COPIES, with_checkpoints
 from umbel.tensors import codecs
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.layout import Layout, LayoutError
@@ -163,8 +163,8 @@ def _unknown_needs(job: FederatedJob, needs: JobNeeds, ranks: int) -> Iterator[s
     """Yields what a silo needs beyond the estimate, depending on the user's code."""
     model = needs.transfers.exact
     if job.spec.app.script:
-        for what, copies in (("the objects in `keep`", 2), ("a trainer", 3)):
-            total = as_quantity(needs.silo.volume.peak + STORED_STATES * copies * model)
+        for what, copies in (("the objects in `keep`", ADAMW_COPIES), ("a trainer", TRAINER_COPIES)):
+            total = as_quantity(with_checkpoints(needs.silo.volume, copies * model).peak)
             yield f"the checkpoints of {what}; with AdamW, the volume (state.size) then needs {total} in all"
         return
     yield "ctx.state, private tensors and an optimizer that lasts: twice in memory, and 4 times on its volume"

@@ -15,6 +15,7 @@ from typing import Any, Protocol, TypeVar
 
 from umbel.aggregation.departures import unexplained
 from umbel.client.loader import LoadError, imports_from, load
+from umbel.client.scripts.client import ScriptClient
 from umbel.core.round_record import RoundRecord
 from umbel.errors import CliError
 from umbel.manifest.checks.risks import ineffective
@@ -31,7 +32,7 @@ from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
 from umbel.runner.simulated.personal_models import PersonalModels
 from umbel.runner.simulated.preparation import prepared
-from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint
+from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint, stored_tensors
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.status import Status
 from umbel.sdk.data_names import file_metadata
@@ -165,6 +166,8 @@ def _train(
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
     app = load(plan.job.spec.app.reference, [machines.source])
+    if isinstance(app, ScriptClient):
+        app.stored = stored_tensors(run)
     with rewound_without_checkpoint(run, presenter.note):
         simulator = create_simulator(app, plan, run.path, faults, machines)
     run.facts.partitions = list(simulator.clients.partitions)

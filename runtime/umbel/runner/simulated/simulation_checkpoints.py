@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from safetensors import SafetensorError, safe_open
 
 from umbel.common import files
 from umbel.errors import CliError, described
@@ -50,6 +51,18 @@ def plan_to_resume(run: RunDirectory) -> SimulationPlan:
         raise CliError(f"{run.path} is Complete; its model is {run.model} (for more rounds, simulate a new total)")
     plan = prepare(load(run.job), read(run.path), {})
     return baseline_of(plan, run.baseline.read_text()) if run.baseline.exists() else plan
+
+
+def stored_tensors(run: RunDirectory) -> set[str]:
+    """Returns the names in the model of the newest checkpoint, if there is one."""
+    found = _checkpoints(run)
+    if not found:
+        return set()
+    try:
+        with safe_open(found[-1] / snapshot.MODEL, "numpy") as file:
+            return set(file.keys())
+    except (OSError, SafetensorError):  # `Checkpoints.restore` reports it
+        return set()
 
 
 class Checkpoints:
