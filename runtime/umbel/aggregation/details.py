@@ -20,19 +20,50 @@ MOST_CLASSES = 12  # in a confusion matrix, which every round's record carries
 
 def details(kind: str, sums: Sums, least: int) -> dict[str, Any]:
     """Returns those of ``interval``, ``groups``, and ``classes`` with their ``matrix``, that the kind has."""
-    if kind in pooled.FOUR_NUMBERS or pooled.classes_of(kind):
+    if kind in pooled.FOUR_NUMBERS:
         return {}
-    found: dict[str, Any] = {}
-    if kind in pooled.CURVES:
-        bins, negatives, positives = pooled.ranked(sums)
-        if min(negatives.sum(), positives.sum()) >= max(least, 2):
-            found["groups"] = _groups(bins, negatives, positives, least)
-            found |= {"interval": _rounded(_delong(negatives, positives))} if kind == "auc" else {}
-        return found
-    hits, tries = pooled.ratios(kind, sums)
-    if kind.startswith(("precision", "recall")) and len(hits) == 1 and tries[0] >= least:
-        found["interval"] = _rounded(wilson(hits[0], tries[0]))
-    return found | _confusion(sums, least)
+    is_rare = has_rare_class(kind, sums, least)
+    if pooled.BY_CLASS.fullmatch(kind):
+        hits, tries = pooled.ratios(kind, sums)
+        is_proportion = kind.startswith(("precision", "recall")) and len(hits) == 1 and tries[0] >= least
+        if is_rare and not is_proportion:
+            return _confusion(sums, least)
+        limits = [_of_ratio(kind, *own) for own in zip(hits, tries, strict=True)]
+        return {"interval": _averaged(limits)} | _confusion(sums, least)
+    if is_rare:
+        return {}
+    ranks = [pooled.ranked(histogram)[1:] for histogram in pooled.histograms(kind, sums)]
+    ranks = [(negatives, positives) for negatives, positives in ranks if positives.any()]
+    weights = [positives.sum() for _, positives in ranks] if ":weighted:" in kind else None
+    found: dict[str, Any] = {"interval": _averaged([_of_curve(kind, *own) for own in ranks], weights)}
+    if kind in pooled.CURVES and ranks[0][0].any():
+        found["groups"] = _groups(*pooled.ranked(sums), least)
+    return found
+
+
+def has_rare_class(kind: str, sums: Sums, least: int) -> bool:
+    """Whether a class has too few examples, or a single class's ratio too small a denominator, for an interval."""
+    if pooled.BY_CLASS.fullmatch(kind):
+        _, labels, _ = pooled.totals_by_class(sums)
+        _, denominators = pooled.ratios(kind, sums)
+        return bool(labels[labels > 0].min() < least or denominators.sum() < least)
+    sizes = [side.sum() for histogram in pooled.histograms(kind, sums) for side in pooled.ranked(histogram)[1:]]
+    return any(0 < size < max(least, 2) for size in sizes)
+
+
+def _of_ratio(kind: str, hits: float, tries: float) -> tuple[float, float]:
+    """F1 and Dice are 2 IoU / (1 + IoU), and IoU is a proportion."""
+    if kind.startswith(("f1", "dice")):
+        low, high = wilson(hits / 2, tries - hits / 2)
+        return 2 * low / (1 + low), 2 * high / (1 + high)
+    return wilson(hits, tries) if tries else (0, 1)
+
+
+def _of_curve(kind: str, negatives: Floats, positives: Floats) -> tuple[float, float]:
+    """Average precision varies about like a proportion of the positive examples (Boyd, Eng and Page, 2013)."""
+    if kind.startswith("auc"):
+        return _delong(negatives, positives)
+    return wilson(pooled.of_ranks("average_precision", negatives, positives) * positives.sum(), positives.sum())
 
 
 def wilson(hits: float, tries: float) -> tuple[float, float]:
@@ -51,8 +82,9 @@ def _delong(negatives: Floats, positives: Floats) -> tuple[float, float]:
     return max(0.0, area - Z * math.sqrt(variance)), min(1.0, area + Z * math.sqrt(variance))
 
 
-def _rounded(interval: tuple[float, float]) -> list[float]:
-    return [round(float(end), 3) for end in interval]
+def _averaged(limits: list[tuple[float, float]], weights: list[Any] | None = None) -> list[float]:
+    """The mean of the classes' limits is wide enough for their mean, however the classes are correlated."""
+    return [round(float(end), 3) for end in np.average(limits, axis=0, weights=weights)]
 
 
 def _groups(bins: Any, negatives: Floats, positives: Floats, least: int) -> list[list[Any]]:

@@ -10,16 +10,15 @@ outcomes would bias it. Its counts are protected by withholding those of a secon
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from typing import Any
 
-from umbel.aggregation.details import wilson
-from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, MetricTotal, Reducer, Releaser
+from umbel.aggregation.details import has_rare_class, wilson
+from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
 from umbel.job import FederatedJob
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk.pooled import BY_CLASS, CLASSES, histograms, ranked, ratios
+from umbel.sdk.pooled import BY_CLASS
 
 
 class EvaluationSums:
@@ -101,18 +100,6 @@ def _of_counts(sums: Reducer) -> set[str]:
 
 def _resting_on_few(sums: Reducer, least: int) -> set[str]:
     """Returns the metrics to withhold. Those of a confusion matrix follow from each other, so they go together."""
-    few = {name for name, total in sums.sums.items() if len(total.kinds) == 1 and _has_rare_class(total, least)}
+    kinds = {name: next(iter(total.kinds)) for name, total in sums.sums.items() if len(total.kinds) == 1}
+    few = {name for name, kind in kinds.items() if has_rare_class(kind, sums.sums[name].cells, least)}
     return few | _of_counts(sums) if few & _of_counts(sums) else few
-
-
-def _has_rare_class(total: MetricTotal, least: int) -> bool:
-    """Whether a class has too few examples, or a single class's ratio too small a denominator, for an interval."""
-    (kind,) = total.kinds
-    if BY_CLASS.fullmatch(kind):
-        labels: Counter[int] = Counter()
-        for key, count in total.cells.items():
-            labels[key // CLASSES] += count
-        _, denominators = ratios(kind, total.cells)
-        return bool(min(labels.values()) < least or denominators.sum() < least)
-    sizes = [side.sum() for histogram in histograms(kind, total.cells) for side in ranked(histogram)[1:]]
-    return any(0 < size < max(least, 2) for size in sizes)

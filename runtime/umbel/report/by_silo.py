@@ -11,8 +11,8 @@ from umbel.report.records import Record, SiloResults
 
 NOTE = (
     "In this job, test silos have neither trained the model nor helped choose it. Brackets hold 95 % confidence "
-    "intervals: DeLong's for the AUC, otherwise Wilson's. A dash: undefined, not reported, or below the privacy "
-    "threshold, or withheld to protect a silo that is."
+    "intervals: DeLong's for the AUC, otherwise from Wilson's; a mean over classes has the mean of their limits. "
+    "A dash: undefined, not reported, or below the privacy threshold, or withheld to protect a silo that is."
 )
 FOOTER = "Every silo that is named here has consented to results by silo. All other numbers are pooled."
 ROLES = {"Train": "training", "Evaluate": "test"}

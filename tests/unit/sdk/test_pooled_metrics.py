@@ -8,6 +8,7 @@ from functools import partial
 import numpy as np
 import pytest
 import yaml
+from scipy.special import softmax
 from scipy.stats import binomtest
 from sklearn import metrics as central
 
@@ -73,6 +74,30 @@ def test_intervals_agree_with_their_definitions():
     half = 1.96 * sum(pairs.mean(axis).var(ddof=1) / pairs.shape[1 - axis] for axis in (0, 1)) ** 0.5
     delong = pairs.mean() - half, pairs.mean() + half
     assert released(metrics.auc, LABELS, LOGITS).pooled["m"]["interval"] == pytest.approx(delong, abs=6e-4)
+
+
+@pytest.mark.parametrize("classes", [2, 3])
+@pytest.mark.parametrize(
+    ("name", "theirs"),
+    {"f1": "f1", "iou": "jaccard", "auc": "roc_auc", "average_precision": "average_precision"}.items(),
+)
+def test_intervals_cover_the_value_of_the_population(name, theirs, classes):
+    random = np.random.default_rng(0)
+    labels = random.integers(0, classes, 60_000)
+    indicators = np.eye(classes)[labels]
+    scores = softmax(random.normal(indicators), axis=1)
+    score = getattr(central, f"{theirs}_score")
+    if name in ("f1", "iou"):
+        outputs = scores.argmax(axis=1)
+        truth = score(labels, outputs, average="binary" if classes == 2 else "macro")
+    else:
+        outputs = scores[:, 1] if classes == 2 else scores
+        truth = score(labels if classes == 2 else indicators, outputs)
+    measure = getattr(metrics, name) if classes == 2 else partial(getattr(metrics, name), label="macro")
+    samples = np.arange(len(labels)).reshape(-1, 3, 50)
+    low, high = np.transpose([released(measure, labels, outputs, silos).pooled["m"]["interval"] for silos in samples])
+    assert np.mean((low <= truth) & (truth <= high)) >= 0.92  # 95%, less three standard errors of 400 samples
+    assert np.mean(high - low) < 0.3
 
 
 @pytest.mark.parametrize("least", [11, 60, 110])

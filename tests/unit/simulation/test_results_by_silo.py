@@ -194,9 +194,9 @@ def test_a_result_and_its_interval_are_shown_together_or_not_at_all(tmp_path: Pa
     metrics = ["auc", "macro", "recall", "f1", "accuracy"]
     last = simulated(tmp_path, TRAINING, f"{__name__}:one_ill", results=BY_SILO, metrics=metrics)[-1]
     north, south, west = last["bySilo"].values()
-    assert (south["metrics"].keys(), south["intervals"].keys()) == (set(metrics), {"auc", "recall", "accuracy"})
+    assert south["metrics"].keys() == set(metrics)
+    assert all(own["metrics"].keys() == own["intervals"].keys() for own in (north, south, west))
     assert north["metrics"].keys() == {"auc", "macro", "accuracy"}, "or the pooled recall would give west's away"
-    assert "recall" not in north["intervals"]
     assert west["metrics"] == {"accuracy": 0.75}
     assert west["intervals"] == {"accuracy": pytest.approx(binomtest(30, 40).proportion_ci(method="wilson"), abs=6e-4)}
     assert last["evaluate"]["recall"] == 21 / 41
