@@ -4,30 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import (
-    ABOUT,
-    at_place,
-    place_of,
-    rounded_p,
-)
+from umbel.analytics.report.digits import THROUGH, at_place, place_of, rounded_p
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
 from umbel.analytics.report.figures import LINE, effect_axis
 from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term, weighting
-from umbel.analytics.report.wording import (
-    HIDDEN,
-    MARKED,
-    Json,
-    ReportTable,
-    Wording,
-    count,
-    number,
-    p_is,
-    trimmed,
-)
+from umbel.analytics.report.wording import HIDDEN, RANGES, Json, ReportTable, Wording, count, number, p_is, trimmed
 from umbel.report.charts import RIGHT, WIDE
 
 ALL = "all silos"
 OWN_ROWS = "Each silo's estimate comes from its own rows alone, and is rounded."
+OF_ROUNDED = "These measures describe the rounded estimates, and can be far from those of the exact ones."
 # The side of a silo's square.
 SMALLEST = 4
 LARGEST = 12
@@ -53,9 +39,14 @@ def _effect(row: Json, ratio: str | None) -> str:
 
 
 def _measures(found: Json) -> list[str]:
-    """They come from rounded estimates, so even their first digits are approximate."""
-    q, tau = (ABOUT + at_place(found[key], place_of(found[key] or 1)) for key in ("q", "tauSquared"))
-    return [q, str(found["degreesOfFreedom"]), rounded_p(found["p"]), f"{ABOUT}{round(found['iSquared'], 1):.0%}", tau]
+    tau = at_place(found["tauSquared"], place_of(found["tauSquared"] or 1))
+    return [
+        at_place(found["q"], 0),
+        str(found["degreesOfFreedom"]),
+        rounded_p(found["p"]),
+        f"{found['iSquared']:.0%}",
+        tau,
+    ]
 
 
 def _doubts(label: str, found: Json | None) -> list[str]:
@@ -89,8 +80,8 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
         if found:
             measures.append([label, *_measures(found), found["mostDifferent"] or ""])
     notes = [OWN_ROWS, *weighting(words, step.get("cox") or step)]
-    if any(ABOUT in row[-1] for row in rows):
-        notes.append(MARKED)
+    if any(THROUGH in row[-1] for row in rows):
+        notes.append(RANGES)
     if any(HIDDEN in row for row in rows):
         notes.append(_why_hidden(words, step, kind))
     yield ReportTable(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
@@ -99,7 +90,7 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
             f"Cochran's Q, and DerSimonian and Laird's tau²{' of the logarithm' if ratio else ''}, from the silos that "
             "have an interval. If one differs most, check its units and codes first.",
             *(doubt for label, entry in entries for doubt in _doubts(label, entry["heterogeneity"])),
-            MARKED,
+            OF_ROUNDED,
         ]
         yield ReportTable("Heterogeneity", ["", "Q", "df", "p", "I²", "tau²", "differs most"], measures, notes)
 
@@ -116,9 +107,11 @@ def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
             if found:
                 q, freedom, p, share, tau = _measures(found)
                 note = f"Heterogeneity: Q = {q}, {freedom} df, {p_is(p)}, I² = {share}, tau² = {tau}. {note}"
-                note = " ".join([note, *_doubts(label, found), MARKED])
+                note = " ".join([note, *_doubts(label, found), OF_ROUNDED])
             if any(row["estimate"] is None for row in entry["silos"]):
                 note += f" {_why_hidden(words, step, kind)}"
+            if any(THROUGH in _effect(row, ratio) for _, row in _lines(entry)):
+                note += f" {RANGES}"
             height = LINE * (len(entry["silos"]) + 2) + 24
             body = list(_forest(entry, ratio, kind))
             yield ReportFigure(f"By silo, {label}", WIDE, height, body, note=note, context=context)

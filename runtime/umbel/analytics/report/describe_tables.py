@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import (
-    last_place,
-    lower_bound,
-    marked,
-    percent,
-    upper_bound,
-    within,
-)
+from umbel.analytics.report.digits import lower_bound, percent, true_digits, upper_bound, within
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, trimmed
 
 QUARTILES = (25, 50, 75)
@@ -43,7 +35,9 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
 def _correlation(value: float | None, max_error: float) -> str:
     if value is None:
         return ABSENT
-    return within(value, max_error, coarsest=0.1) if max_error > 0.005 else f"{value:.2f}"
+    if max_error <= 0.005:
+        return f"{value:.2f}"
+    return true_digits(value, max(-1, value - max_error), min(1, value + max_error), coarsest=0.1)[0]
 
 
 def _baseline(words: Wording, step: Json) -> ReportTable:
@@ -71,11 +65,8 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     elif any("levels" not in column and column["all"] for column in step["columns"]):
         size = f" of at least {words.least} rows" if words.least > 1 else ""
         notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
-    has_percentages = any("%" in cell and not cell.startswith("0 ") for row in rows for cell in row[1:])
-    if words.is_rounded and not step.get("weights") and has_percentages:
-        points = math.ceil(400 / min(filter(None, sizes)))  # a count and its total are each off by up to 2
-        off = f", and can be off by about {points} points" if points > 1 else ""
-        notes.append(f"Counts are rounded to five. Percentages are of each variable's sum of them{off}.")
+    if words.is_rounded:
+        notes.append("Counts are rounded to five.")
     if any(sign in cell for row in rows for cell in row[1 : 1 + len(sizes)] for sign in ("[<", ", ≥")):
         notes.append("With < or ≥, a percentile is only bounded, because too few values lie beyond it to say more.")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
@@ -130,10 +121,7 @@ def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
 
 def _lines(words: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
     summaries = [column["all"], *column.get("groups", ())]
-    totals = [
-        (summary, _total(summary, size) if words.is_rounded and size else size)
-        for summary, size in zip(summaries, sizes, strict=True)
-    ]
+    totals = list(zip(summaries, sizes, strict=True))
     for at, level in enumerate(column.get("levels", ())):
         yield [f" {level}", *(_level(words, summary, at, total) for summary, total in totals)]
     if "levels" not in column:
@@ -147,15 +135,11 @@ def _lines(words: Wording, column: Json, sizes: list[int | None]) -> Iterator[li
         yield [" missing", *(words.count_of(summary["missing"], total) for summary, total in totals)]
 
 
-def _total(summary: Json, size: int) -> int:
-    """Returns what is 100%. Rounded counts need not add up to their group's size, but their percentages should."""
-    cells = [*summary.get("counts", [summary["count"]]), summary["missing"]]
-    shown: int = sum(filter(None, cells))
-    return max(size, shown + cells.count(None)) if None in cells else shown
-
-
 def _level(words: Wording, summary: Json, at: int, total: int | None) -> str:
     if "shares" not in summary or summary["count"] == 0:
+        cells = [cell for cell in (*summary["counts"], summary["missing"]) if cell != 0]
+        if words.is_rounded and summary["counts"][at] and len(cells) == 1:  # the other cells' 0 is exact
+            return f"{cells[0]:,} (100%)"
         return words.count_of(summary["counts"][at], total)
     if summary["shares"][at] is None:
         return HIDDEN
@@ -190,8 +174,7 @@ def _rounded_percentile(found: Json, coarsest: float) -> str:
         return HIDDEN
     if value:  # outliers may make the deviation far larger than the value
         coarsest = min(coarsest, abs(value) / 2)
-    max_error = max(found["high"] - value, value - found["low"]) or coarsest
-    return marked(value, found["low"], found["high"], last_place(max_error, coarsest))
+    return true_digits(value, found["low"], found["high"], coarsest)[0]
 
 
 def _percentile(found: Json, deviation: float | None) -> str:

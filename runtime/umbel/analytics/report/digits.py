@@ -1,4 +1,4 @@
-"""Writes a rounded number with the digits that its rounding leaves true.
+"""Writes a rounded number with the digits that its rounding leaves true, or as a range if they are too few.
 
 A digit is true if the exact value is within one unit of it. ``place`` is a digit's power of ten: -1 for tenths.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-ABOUT = "≈"  # marks a number whose last digit can be off by more
+THROUGH = "…"  # between the ends of a range; a dash would run into a minus, and "to" is for confidence intervals
 
 
 def at_place(value: float, place: int) -> str:
@@ -23,25 +23,27 @@ def place_of(size: float) -> int:
     return math.floor(math.log10(size) + 1e-9)
 
 
-def last_place(max_error: float, coarsest: float) -> int:
-    """Returns the place of the last true digit, but none whose unit exceeds ``coarsest``.
+def true_digits(value: float, low: float, high: float, coarsest: float) -> tuple[str, int]:
+    """Writes ``value``, which stands for an exact one from ``low`` to ``high``. Also returns its last place.
 
-    A ratio between 1.3 and 1.6 has only one true digit, and "1" would read as no effect. So it is written "≈1.4".
+    That digit is worth at most ``coarsest``: a ratio from 1.3 to 1.6 is written as that range, since "1" would read as
+    no effect. Zeros that only fill places are not true.
     """
-    return min(place_of(1.2 * max_error) + 1, place_of(coarsest))
-
-
-def marked(value: float, low: float, high: float, place: int) -> str:
-    """Writes ``value``, which stands for an exact one from ``low`` to ``high``. Filling zeros are not true."""
-    shown = round(value, -place)
-    is_true = place <= 0 and max(high - shown, shown - low) <= 1.000001 * 10.0**place
-    return at_place(value, place) if is_true else ABOUT + at_place(value, place)
+    highest = place_of(coarsest)
+    if highest <= 9:  # beyond that, an exponent replaces the zeros
+        highest = min(highest, 0)
+    lowest = min(highest, place_of(high - low or coarsest))
+    for place in range(lowest, highest + 1):
+        shown = round(value, -place)
+        if max(high - shown, shown - low) <= 1.000001 * 10.0**place:
+            return at_place(value, place), place
+    return f"{lower_bound(low, lowest)}{THROUGH}{upper_bound(high, lowest)}", lowest
 
 
 def within(value: float, max_error: float, coarsest: float) -> str:
     if not (max_error and coarsest):
         return f"{value:.12g}"
-    return marked(value, value - max_error, value + max_error, last_place(max_error, coarsest))
+    return true_digits(value, value - max_error, value + max_error, coarsest)[0]
 
 
 def error_slack(error: float, step: float) -> float:
@@ -60,10 +62,12 @@ def confidence_limit(limit: float, place: int, *nulls: float) -> str:
 
 
 def percent(share: float, max_error: float) -> str:
-    """Tens of percent would be too coarse, so an uncertain share is marked, and written in fives at worst."""
-    if max_error > 0.025 and 0.1 < share < 0.9:
-        return f"{ABOUT}{5 * round(20 * share)}%"
-    return f"{within(100 * share, 100 * max_error, coarsest=1)}%"
+    if not max_error:
+        return f"{share:.0%}"
+    value = 100 * share
+    slack = max(100 * max_error, 0.05)  # one decimal is enough
+    coarsest = 0.1 if 0 < value < 1 or 99 < value < 100 else 1
+    return true_digits(value, max(0, value - slack), min(100, value + slack), coarsest)[0] + "%"
 
 
 def lower_bound(value: float, place: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -47,7 +48,7 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
 
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
-        return parts.section(words.heading(number, step), words.basis(step), [])
+        return parts.section(words.heading(number, step), "", []) + _note(words.basis(step))
     shown = _pooled(words, step)
     has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
     note = figures.about_bins(words) if has_histograms else ""
@@ -92,7 +93,8 @@ def _figure(figure: ReportFigure) -> str:
 
 
 def _note(text: str) -> str:
-    return f'<p class="note">{html.escape(text)}</p>' if text else ""
+    markup = re.sub(r"`([^`]+)`", r"<code>\1</code>", html.escape(text))
+    return f'<p class="note">{markup}</p>' if text else ""
 
 
 def _table(table: ReportTable) -> str:

@@ -72,11 +72,9 @@ def _with_shares(words: Wording, summary: Json, rows: int, column: Json) -> list
     """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
     group is taken to miss values as often as all rows do."""
     bins = summary["histogram"]
-    total = sum(bar["count"] or 0 for bar in bins)
     if words.is_rounded:
-        if any(bar["count"] is None for bar in bins):
-            total = max(total, summary["count"] or 0)
-        return [{**bar, "share": bar["count"] and bar["count"] / total} for bar in bins]
+        return [{**bar, "share": bar["count"] and bar["count"] / summary["count"]} for bar in bins]
+    total = sum(bar["count"] or 0 for bar in bins)
     if bins[-1]["count"] is not None:
         last = bins[-1]["count"] / total
     elif column["missing"] is None:
@@ -113,9 +111,8 @@ def _tails(words: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) ->
     for at, (_, css, bins) in enumerate(series):
         y = HEIGHT + 10 + TAIL * at
         style = f"tinted {css}"
-        rows = sum(bar["count"] or 0 for bar in bins)
         for bar in bins:
-            share = HIDDEN if bar["share"] is None else words.share(bar["share"], rows)
+            share = HIDDEN if bar["share"] is None else words.share(bar["share"], bar["count"])
             if bar["low"] is None and bar["high"] is not None:
                 yield text(LEFT, y, f"← below {bar['high']:.10g}: {share}", "start", style)
             elif bar["high"] is None and bar["low"] is not None:

@@ -7,13 +7,13 @@ import re
 from collections.abc import Iterator
 
 from umbel.analytics.report.digits import (
+    THROUGH,
     confidence_limit,
     error_slack,
-    last_place,
     lower_bound,
-    marked,
     percent,
     place_of,
+    true_digits,
     upper_bound,
     within,
 )
@@ -60,10 +60,10 @@ def _rounded_effect(row: Json, ratio: str | None) -> str:
     coarsest = (high - low) / 4
     if ratio:
         coarsest = min(coarsest, estimate, max(0.1, estimate / 10))
-    place = last_place(slack * estimate if ratio else slack, coarsest)
+    written, place = true_digits(estimate, least, most, coarsest)
     nulls = (0, 1) if ratio else (0,)
     limits = " to ".join(confidence_limit(limit, place, *nulls) for limit in (low, high))
-    return f"{marked(estimate, least, most, place)} ({limits})"
+    return f"{written} ({limits})"
 
 
 def _coefficient_and_error(row: Json) -> list[str]:
@@ -100,7 +100,7 @@ def _fit(words: Wording, model: Json) -> Iterator[str]:
     names = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
     shown = [f"{name} {_measure(words, model, key)}" for key, name in names.items() if model.get(key) is not None]
     if shown:
-        yield f"{', '.join(shown)}."
+        yield f"{', '.join(shown)}.".replace(THROUGH, " to ")
     if model.get("aucMaxError", 0) > 0.01 and not words.is_rounded:
         yield f"The AUC is computed from groups of rows, and can be off by up to {model['aucMaxError']}."
     names["covariance"] = "the covariance matrix"
@@ -124,7 +124,7 @@ def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
             HYPOTHESES[test["hypothesis"]],
             words.statistic(test),
             str(test["degreesOfFreedom"]),
-            words.p(test["p"]),
+            _range_of_p(words, test),
         ]
         for test in model.get("jointTests", ())
     ]
@@ -166,7 +166,7 @@ def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, no
     notes = [*notes, *words.signs(rows)]
     if ratio and any(HIDDEN in row[1:] for row in rows):
         notes.append("That includes separation by a level: if its rows all have the same outcome, no estimate exists.")
-    if any(
+    if "inference" in words.result and any(
         row.get("step") and row["step"] > row["standardError"] / 4 and 0.01 < row["p"] < 0.25 for row in _rows(model)
     ):
         notes.append("With so few rows or events, rounding can make p several times too small or too large.")
@@ -266,7 +266,7 @@ def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
     rows = [
         [
             term(words, test["term"]),
-            *([HIDDEN] * 2 if test["p"] is None else [words.statistic(test), _range_of_p(test)]),
+            *([HIDDEN] * 2 if test["p"] is None else [words.statistic(test), _range_of_p(words, test)]),
         ]
         for test in cox.get("proportionalHazards", ())
     ]
@@ -280,9 +280,12 @@ def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
         yield ReportTable("Test of proportional hazards", head, rows, [note, *words.signs(rows)])
 
 
-def _range_of_p(test: Json) -> str:
-    low = test["p"] if "pAtMost" in test else 0  # Umbel 0.4 stored only the upper bound
-    high = max(0.001, test.get("pAtMost", test["p"]))
+def _range_of_p(words: Wording, test: Json) -> str:
+    """The upper end belongs to the statistic's lower bound, which is printed beside it."""
+    if "pAtLeast" not in test:
+        return words.p(test["p"])
+    low = test["pAtLeast"]
+    high = max(0.001, test["pAtMost"])
     at_most = trimmed(upper_bound(high, place_of(high)))
     return f"<{at_most}" if low < 0.001 else f"{lower_bound(low, place_of(low))} to {at_most}"
 
@@ -327,9 +330,6 @@ def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
                 rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
     if rows:
         notes = ["At risk are the rows whose time is later.", *about_curves(words, step), *words.signs(rows)]
-        max_error = max(entry.get("maxError", 0) for curve in step["curves"] for entry in curve["times"])
-        if max_error > 0.025:
-            notes.append(f"Rounded counts can move an estimate by up to {math.ceil(100 * max_error)} points.")
         yield ReportTable(
             "Survival at fixed times", [words.label(step["time"]), "survival (95% CI)", "at risk"], rows, notes
         )

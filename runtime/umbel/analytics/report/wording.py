@@ -8,12 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from umbel.analytics.report.digits import (
-    ABOUT,
-    lower_bound,
-    rounded_p,
-    upper_bound,
-)
+from umbel.analytics.report.digits import THROUGH, lower_bound, percent, rounded_p, upper_bound
 
 Json = Mapping[str, Any]
 
@@ -26,7 +21,7 @@ ROUNDED = (
 CALIBRATED = "Intervals and p-values come from the rounded values, so a borderline result can fall either way."
 BOUNDED = "This result is from Umbel 0.4, whose intervals contain the exact ones, and whose p-values are upper bounds."
 FROM_ROUNDED = "Intervals and p-values come from rounded values."
-MARKED = f"{ABOUT} Rounded: the last digit can be off by more than one."
+RANGES = f"a{THROUGH}b: rounding leaves the exact value between a and b. This is no confidence interval."
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
 
 
@@ -100,16 +95,14 @@ class Wording:
             return ABSENT
         return lower_bound(least, -1 if least < 10 else 0)
 
-    def share(self, share: float, total: int) -> str:
-        """Writes the percentage of a count. A rounded count leaves a decimal true only in a large ``total``."""
-        if self.is_rounded and total < 4000:
-            if total < 400 and 0 < share < 1:
-                return f"{ABOUT}{share:.0%}"
-            return "<1%" if 0 < share < 0.01 else ">99%" if 0.99 < share < 1 else f"{share:.0%}"
+    def share(self, share: float, rows: int) -> str:
+        """Writes the percentage that ``rows`` are of a total. Rounding moves both by up to 2."""
+        if self.is_rounded:
+            return percent(share, 2 * (1 + share) / (rows / share - 2) if share else 0)
         return "<0.1%" if 0 < share < 0.0005 else f"{share:.1%}"
 
     def count_of(self, value: int | None, total: int | None) -> str:
-        return f"{value:,} ({self.share(value / total, total)})" if value is not None and total else count(value)
+        return f"{value:,} ({self.share(value / total, value)})" if value is not None and total else count(value)
 
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
@@ -215,8 +208,8 @@ class Wording:
     def signs(self, rows: Sequence[Sequence[str]]) -> Iterator[str]:
         """Explains the signs in a table's cells."""
         cells = "".join(cell for row in rows for cell in row[1:])
-        if ABOUT in cells:
-            yield MARKED
+        if THROUGH in cells:
+            yield RANGES
         if HIDDEN not in cells:
             return
         if self.is_rounded:

@@ -124,11 +124,13 @@ def rounded_test(test: dict[str, Any], persons: float, *, is_diagnostic: bool = 
     freedom = test["degreesOfFreedom"]
     critical = math.sqrt(chdtri(freedom, SIGNIFICANT))
     root, step = rounded_z(math.sqrt(max(test["statistic"], 0)), critical, persons)
-    statistic = (root + step / 2) ** 2 if is_diagnostic else root**2
+    highest = (root + step / 2) ** 2
+    statistic = highest if is_diagnostic else root**2
     lowest = max(root - step / 2, 0) ** 2
     return test | {
         "statistic": statistic,
         "p": snapped(chdtrc(freedom, statistic), 8),
         "statisticAtLeast": round(lowest, DIGITS),
+        "pAtLeast": snapped(chdtrc(freedom, highest), 8),
         "pAtMost": snapped(chdtrc(freedom, lowest), 8),
     }
