@@ -42,20 +42,41 @@ def test_two_ranks_train_the_model_of_one(tmp_path: Path) -> None:
         np.testing.assert_allclose(array, expected[name], atol=1e-5, err_msg=name)
 
 
+def on_two_ranks(study: Study, framework: str, out: Path, **spec: Any) -> tuple[dict[str, Any], list[Any]]:
+    """Returns the model of trainer_ranks.py, and the records of its rounds."""
+    manifest = study.manifest("trainer_ranks.py", "{data}", framework, **spec)
+    command("run", manifest, f"--data=silo-1={study.data['silo-1']}", "--ranks=2", "--out", out)
+    records = [json.loads(line) for line in next(out.rglob("history.jsonl")).read_text().splitlines()]
+    return load_file(out / "model.safetensors"), records
+
+
 @pytest.mark.filterwarnings("ignore")  # the frameworks' own
 @pytest.mark.parametrize("framework", ["lightning", "transformers"])
-def test_a_trainer_on_two_ranks_equals_its_plain_run_although_one_dies(tmp_path: Path, framework: str) -> None:
+def test_a_trainer_on_two_ranks_has_the_same_bits_although_one_dies(tmp_path: Path, framework: str) -> None:
     study = Study(tmp_path, [1])
-    words = ("trainer_ranks.py", "{data}", framework)
-    expected = study.alone(*words)
+    plain = study.alone("trainer_ranks.py", "{data}", framework)
+    steady, _ = on_two_ranks(study, framework, tmp_path / "steady")
+    np.testing.assert_allclose(steady["layer.weight"], plain["weight"], atol=1e-5)  # one rank adds in another order
     study.mark("silo-1", "dies")
-    out = tmp_path / "run"
-    command("run", study.manifest(*words), f"--data=silo-1={study.data['silo-1']}", "--ranks=2", "--out", out)
-    records = [json.loads(line) for line in next(out.rglob("history.jsonl")).read_text().splitlines()]
+    model, records = on_two_ranks(study, framework, tmp_path / "restarted")
     assert [record["outcome"] == "Committed" for record in records[:5]] == [True, True, False, True, True]
-    np.testing.assert_allclose(load_file(out / "model.safetensors")["layer.weight"], expected["weight"], atol=1e-5)
-    assert records[4]["evaluate"]["loss"] == pytest.approx(expected["loss"], rel=1e-3)
+    np.testing.assert_equal(model, steady)
+    assert records[4]["evaluate"]["loss"] == pytest.approx(plain["loss"], rel=1e-3)
     assert records[4]["examples"] == 32
+
+
+@pytest.mark.parametrize("framework", ["lightning", "transformers"])
+def test_at_a_deadline_a_trainers_ranks_stop_after_the_same_step(tmp_path: Path, framework: str) -> None:
+    study = Study(tmp_path, [1])
+    study.mark("silo-1", "long")
+    rounds = {"total": 4, "timeoutSeconds": 600, "graceSeconds": 599}
+    model, records = on_two_ranks(study, framework, tmp_path / "run", rounds=rounds)
+    for record in records[:4]:
+        assert (record["outcome"], record["partial"]) == ("Committed", 1)
+        assert record["evaluate"]["loss"] > 0
+    with np.load(study.data["silo-1"] / "rank-0.npz") as first, np.load(study.data["silo-1"] / "rank-1.npz") as second:
+        assert first["steps"] == second["steps"] >= 4
+        np.testing.assert_equal([first["weight"], second["weight"]], [model["layer.weight"]] * 2)
 
 
 @pytest.fixture
