@@ -39,28 +39,28 @@ kind: FederatedJob
 metadata: {name: my-job}
 spec:
   app:
-    client: client:app
-    config: {rate: 0.1}
+    script: train.py                # or a client, as in `client: client:app`
+    args: [--data, "{data}"]
+    sample: sample.csv
     image: registry.example.org/my-job:1
   silos:
     - {name: hospital-a, dataset: scans}
     - {name: hospital-b, dataset: scans}
     - {name: hospital-c, dataset: scans}
   rounds: {total: 20, timeoutSeconds: 1800, quorum: 3}
-  strategy: {name: FedAvg}
   metrics: [{name: accuracy}]
   privacy: {secureAggregation: Quorum}
 ```
 """
 COMMON = (
-    "app.client",
-    "app.config",
+    "app.script",
+    "app.args",
+    "app.sample",
     "app.image",
     "silos",
     "rounds.total",
     "rounds.timeoutSeconds",
     "rounds.quorum",
-    "strategy.name",
     "metrics",
     "privacy.secureAggregation",
 )
