@@ -54,7 +54,9 @@ class HubWithPods(Hub):
         command = f'. {self._environment} && umbel build . --push "$REGISTRY/{job.name}" --plain-http --builder buildah'
         done = subprocess.run(["sh", "-c", command], cwd=job, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr[-4000:]
-        return str(load(job / "job.yaml").spec.app.image)
+        image = str(load(job / "job.yaml").spec.app.image)
+        _pull(self.node, image)
+        return image
 
     def prepare(self, manifest: Object) -> None:
         app = manifest["spec"]["app"]
@@ -79,6 +81,7 @@ class HubWithPods(Hub):
         _kill(self.node.processes(silo, pod["metadata"]["name"], "client"))
 
     def kill_server(self) -> None:
+        self.until(lambda: self.true_condition("ServerReady"), "the server")  # a silo may read its table earlier
         _kill(self.node.processes("default", f"{self.name}-server-0"))
 
     def server_metrics(self) -> str:
@@ -88,6 +91,13 @@ class HubWithPods(Hub):
         pods = self.node.kubectl("get", "pods", "-A")
         log = self.node.kubectl("logs", "-n", self.silos[-1], f"-lumbel.dev/job={self.name}", "--ignore-errors")
         return "\n".join([super().story(), pods, log])
+
+
+def _pull(node: Cluster, image: str) -> None:
+    """Lets the kubelet pull an image. With a framework that takes minutes, which are not part of any job's time."""
+    node.kubectl("run", "pull", f"--image={image}", "--restart=Never", "--command", "--", "python", "--version")
+    node.kubectl("wait", "pod/pull", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=1200s", seconds=1210)
+    node.kubectl("delete", "pod/pull")
 
 
 def _kill(processes: list[int]) -> None:
@@ -111,7 +121,9 @@ def installed_hub(folder: Path) -> Iterator[HubWithPods]:
         uploader.push(client, f"{path}/umbel-client", images.VERSION)
         digest = uploader.push(analysis, f"{path}/umbel-analysis", images.VERSION)
         node.import_image(control)
-        options = ("--create-namespace", "--wait", f"--set=analysisImage={registry.prefix}/umbel-analysis@{digest}")
+        analysis_image = f"{registry.prefix}/umbel-analysis@{digest}"
+        options = ("--create-namespace", "--wait", f"--set=analysisImage={analysis_image}")
         charts.helm("install", "umbel", charts.HUB, "-n", "umbel-system", *options, kubeconfig=node.kubeconfig)
+        _pull(node, analysis_image)
         workspace.create(read_kubeconfig(node.kubeconfig))
         yield HubWithPods(node, folder, workspace.write_environment(registry))
