@@ -84,6 +84,11 @@ class HubWithPods(Hub):
         self.until(lambda: self.true_condition("ServerReady"), "the server")  # a silo may read its table earlier
         _kill(self.node.processes("default", f"{self.name}-server-0"))
 
+    def delete_jobs(self) -> None:
+        """Waits for their pods to end, since one of them could open the next journey's gate."""
+        super().delete_jobs()
+        self.until(lambda: not self.node.client.listed("/api/v1/pods", "umbel.dev/job"), "the end of the pods")
+
     def server_metrics(self) -> str:
         return self.node.client.text(f"/api/v1/namespaces/default/services/{self.name}-admin:9090/proxy/metrics")
 

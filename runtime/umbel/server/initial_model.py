@@ -146,7 +146,7 @@ def made_with(job: FederatedJob) -> str:
 def check_names(found: LoadedModel, job: FederatedJob) -> None:
     """Raises InitialModelError unless the job gives the file's weights the meaning that they were trained with."""
     if job.spec.app.script and found.of_script not in ("", made_with(job)):
-        remedy = "keep these, or write it again with `umbel initial`"
+        remedy = "keep these, or write it again with `umbel initial`; to compare seeds, leave spec.model.initial out"
         raise InitialModelError(f"{model_uri.INITIAL}: was made with {found.of_script}; {remedy}")
     stored = found.names
     own = names_in(job.spec.settings().common)

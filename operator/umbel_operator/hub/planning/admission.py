@@ -218,7 +218,7 @@ def _condition(turn: Turn) -> Condition:
     if turn.stage == "Trying":
         return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos are starting its clients")
     if turn.stepped_back is not None:
-        message = "it stayed below its quorum, so other jobs go first; then it tries again"
+        message = "it could not open a round in time, so other jobs go first; then it tries again"
     elif turn.stage == "Blocked":
         message = f"the clients of other jobs have not left {named(sorted(turn.busy))}; it starts by itself after them"
     else:
