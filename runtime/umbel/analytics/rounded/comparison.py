@@ -20,9 +20,6 @@ from umbel.analytics.rounded.numbers import COUNT_SLACK, COUNT_VARIANCE, roundin
 from umbel.analytics.rows import Floats
 
 SMD = ("smd", "smdAtLeast", "smdAtMost")
-# The counts of equal groups differ by multiples of five, so a difference of 8 is often tested as 10. Taking this much
-# off lowers false positives from up to 12% to below 7%. Any more would hide 47 against 28 events of 100 (p = 0.0055).
-CONTINUITY_CORRECTION = 1.35
 
 
 def compared(column: Mapping[str, Any], most_hidden: float, *, tests: bool) -> dict[str, Any]:
@@ -136,8 +133,6 @@ def _chi_squared(groups: Sequence[Summary]) -> dict[str, Any] | None:
     observed = counts[:, 1:] / sizes[:, None]
     common = np.linalg.solve(np.sum(weights, axis=0), np.einsum("gij,gj->i", weights, observed))
     statistic = float(np.einsum("gi,gij,gj->", observed - common, weights, observed - common))
-    if counts.shape == (2, 2) and sizes[0] == sizes[1] and counts[0, 0] != counts[1, 0]:
-        statistic *= (1 - CONTINUITY_CORRECTION / abs(counts[0, 0] - counts[1, 0])) ** 2
     freedom = (len(groups) - 1) * len(common)
     rarest = (counts - COUNT_SLACK).clip(0).sum(axis=0).min() / counts.sum()
     test = {"method": "ChiSquared", "statistic": statistic, "degreesOfFreedom": freedom}
