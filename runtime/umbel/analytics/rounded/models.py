@@ -41,16 +41,16 @@ HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "s
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = GlmSpec(analysis, step)
     least = ctx.min_examples
-    found, heads = _surveyed(silos, index, "glm_survey")
-    result = rounded_basis(silos, ctx, index, heads, rows_needed(model.design, least, intercept=model.intercept))
-    persons = heads["outcomes"][PERSONS]
+    survey, headcounts = _surveyed(silos, index, "glm_survey")
+    result = rounded_basis(silos, ctx, index, headcounts, rows_needed(model.design, least, intercept=model.intercept))
+    persons = headcounts["outcomes"][PERSONS]
     check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, least)
-    terms = _Terms(model.design, found, heads, least, model.family)
-    clusters = int(persons[ANY]) if has_repeats(heads) else 0
-    exact = fitted(silos, index, model, found, terms.parameters, terms.hidden, clusters)
+    terms = _Terms(model.design, survey, headcounts, least, model.family)
+    clusters = int(persons[ANY]) if has_repeats(headcounts) else 0
+    exact = fitted(silos, index, model, survey, terms.parameters, terms.hidden, clusters)
     terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
-    unrounded = {"rows": int(found["rows"]), "silos": result["silos"]} | exact.result
-    fit = fit_of(silos, index, model, unrounded, center_of(found), least)
+    unrounded = {"rows": int(survey["rows"]), "silos": result["silos"]} | exact.result
+    fit = fit_of(silos, index, model, unrounded, center_of(survey), least)
     result |= terms.rounded(exact.result) | {"clustered": bool(clusters)}
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
     deviation = math.sqrt(result["dispersion"])
@@ -62,70 +62,70 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
 def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     design = design_of(analysis, step)
     least = ctx.min_examples
-    found, heads = _surveyed(silos, index, "cox_survey")
-    result = rounded_basis(silos, ctx, index, heads, rows_needed(design, least, intercept=False))
-    check_events(int(heads["outcomes"][PERSONS, NOT_ZERO]), least)
-    terms = _Terms(design, found, heads, least, "Cox")
-    clustered = has_repeats(heads)
-    trend = not (clustered or step.has_robust_errors or step.weights)  # the test takes the rows for independent
+    survey, headcounts = _surveyed(silos, index, "cox_survey")
+    result = rounded_basis(silos, ctx, index, headcounts, rows_needed(design, least, intercept=False))
+    check_events(int(headcounts["outcomes"][PERSONS, NOT_ZERO]), least)
+    terms = _Terms(design, survey, headcounts, least, "Cox")
+    clustered = has_repeats(headcounts)
+    trend = not (clustered or step.has_robust_errors or step.weights)  # the test assumes independent rows
     exact = fitted_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
     terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
-    result |= terms.rounded(exact.result) | _rounded_fit(
-        fit, terms.overall, terms.overall, has_likelihood=not clustered
-    )
-    return result | {"events": rounded_counts(heads["outcomes"][:, NOT_ZERO], least), "clustered": clustered}
+    result |= terms.rounded(exact.result)
+    with_event = terms.overall  # only these persons inform a Cox model
+    result |= _rounded_fit(fit, persons=with_event, rarer=with_event, has_likelihood=not clustered)
+    return result | {"events": rounded_counts(headcounts["outcomes"][:, NOT_ZERO], least), "clustered": clustered}
 
 
-def _surveyed(silos: Silos, index: int, survey: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
-    found = silos.sum(survey, step=index)
-    means, sizes = (found[key] / max(1, found["rows"]) for key in ("total", "magnitude"))
-    return found, silos.sum("model_persons", step=index, means=means, scales=np.where(sizes > 0, sizes, 1))
+def _surveyed(silos: Silos, index: int, question: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    survey = silos.sum(question, step=index)
+    means, sizes = (survey[key] / max(1, survey["rows"]) for key in ("total", "magnitude"))
+    return survey, silos.sum("model_persons", step=index, means=means, scales=np.where(sizes > 0, sizes, 1))
 
 
 def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likelihood: bool) -> dict[str, Any]:
-    """``rarer``: the persons with the rarer outcome. A likelihood takes the rows for independent."""
-    found: dict[str, Any] = {}
+    """``rarer``: the persons with the rarer outcome. A likelihood assumes independent rows."""
+    rounded: dict[str, Any] = {}
     if "rSquared" in fit:
         step = step_above(max(0.01, 3 / persons))
-        found |= {"rSquared": min(1, nearest(fit["rSquared"], step)), "rSquaredMaxError": step / 2}
+        rounded |= {"rSquared": min(1, nearest(fit["rSquared"], step)), "rSquaredMaxError": step / 2}
     if "auc" in fit:
         step = step_above(max(0.01, 1 / rarer))
-        found |= {
+        rounded |= {
             "auc": min(1, nearest(fit["auc"], step)),
             "aucMaxError": nearest(fit["aucMaxError"] + step / 2, 0.001),
         }
     if "aic" in fit and has_likelihood:
         likelihood = nearest(fit["logLikelihood"], COUNT_STEP)
         parameters = round(fit["aic"] / 2 + fit["logLikelihood"])
-        found |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
-    return found
+        rounded |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
+    return rounded
 
 
 class _Terms:
-    """The persons on whom each coefficient of a model rests: those with the rarer outcome, in its smallest cell.
+    """Counts, for each coefficient of a model, the persons with the rarer outcome in the smallest group it compares.
 
-    They decide whether it is ``hidden``, and how far it is rounded. ``overall`` is their number in the whole model.
+    That count decides whether it is ``hidden``, and how far it is rounded. ``overall`` is the whole model's count.
     """
 
     def __init__(
-        self, design: Design, found: Mapping[str, Any], heads: Mapping[str, Any], least: int, family: str
+        self, design: Design, survey: Mapping[str, Any], headcounts: Mapping[str, Any], least: int, family: str
     ) -> None:
         self._design = design
-        self._found = found
-        self._heads = heads
+        self._survey = survey
+        self._headcounts = headcounts
         self._family = family
-        self.parameters = parameters_of(design, found, least, rounded=True)
-        self.overall = self._fewest(heads["outcomes"][PERSONS])
+        self.parameters = parameters_of(design, survey, least, rounded=True)
+        self.overall = self._fewest(headcounts["outcomes"][PERSONS])
         places = {INTERCEPT: None} | {name: at for at, name in enumerate(design.names)}
         self._persons = {
             name: min([self.overall, *map(self._fewest, self._cells(places[name]))])
             for name in (INTERCEPT, *self.parameters.names)
         }
         self.hidden = {name for name, persons in self._persons.items() if persons < least}
-        if "apart" in found:
+        if "apart" in survey:
             shown = self.parameters.active & np.array([name not in self.hidden for name in design.names], bool)
-            check_variation(found, shown, design.names, least)
+            check_variation(survey, shown, design.names, least)
 
     def _fewest(self, persons: Counts) -> int:
         """``persons`` has the outcomes on its first axis. Cells without any rows do not count."""
@@ -148,29 +148,32 @@ class _Terms:
             if crossing and parts.keys() <= {factor.column for factor in term}:
                 indices = []
                 for name in crossing:
-                    cells = self._heads[f"cells{design.crossings.index((name,))}"]
+                    cells = self._headcounts[f"cells{design.crossings.index((name,))}"]
                     reference = int(np.flatnonzero(cells[PERSONS, ANY])[0])
                     part = parts.get(name)
                     indices.append(
                         [reference] if part is None else [part.index, *([reference] if part.contrast else [])]
                     )
-                yield self._heads[f"cells{design.crossings.index(crossing)}"][PERSONS][(slice(None), *np.ix_(*indices))]
-        sides = self._heads["sides"]
-        (sums, squares) = self._heads["powers"]
+                persons = self._headcounts[f"cells{design.crossings.index(crossing)}"][PERSONS]  # by outcome and levels
+                yield persons[(slice(None), *np.ix_(*indices))]
+        sides = self._headcounts["sides"]
+        (sums, squares) = self._headcounts["powers"]
+        # n·Σd² = (Σd)² only if all deviations d are equal, that is, with one value on each side of the mean.
         has_two_values = (sides[ROWS, ANY] * squares <= (1 + 1e-9) * sums**2).all(axis=1)
         for at in design.with_numbers:
             if at == place:
-                yield self._heads["nonzero"][PERSONS, :, at]
+                yield self._headcounts["nonzero"][PERSONS, :, at]
                 if has_two_values[at]:  # they are levels in all but name, however they are coded
                     yield sides[PERSONS, :, at]
             elif place is None and has_two_values[at]:
                 # The intercept is the prediction at 0, which rests on both values unless one of them is 0.
-                side = int(self._found["total"][at] < 0) if self._found["zeros"][at] else slice(None)
+                side_of_zero = 1 if self._survey["total"][at] < 0 else 0  # above a negative mean, else below
+                side = side_of_zero if self._survey["zeros"][at] else slice(None)
                 yield sides[PERSONS, :, at, side]
 
     def check(self, check: ModelCheck, *, weighted: bool) -> None:
         """Raises ProgramError if the published terms fit a few persons."""
-        check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._heads))
+        check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._headcounts))
 
     def rounded(self, exact: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the model with its estimates and tests rounded."""
