@@ -31,16 +31,21 @@ from umbel.wire.evaluations import metrics_of
 
 log = logging.getLogger("umbel.client")
 
-LOOK_SECONDS = 1.0  # for the file of a debited job
+LOOK_SECONDS = 1.0  # how often to look whether the agent has charged the job to the privacy ledger
 
 
 class Protection:
     """The privacy terms that a silo has approved, and their enforcement on everything that it sends.
 
-    ``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
-    client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the silo
-    accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`. ``preparing``: it is
-    for the questions of spec.prepare.
+    Args:
+        file: The file of ``--privacy``. Without it nothing is protected, and a server that needs it refuses the client.
+        old_encoding: Whether the silo accepts secure sums without carries.
+        notes_rounds: Whether to record the rounds in which an update was sent. For ``pod_messages``, see `sent_rounds`.
+        preparing: Whether the client answers the questions of spec.prepare.
+
+    Attributes:
+        noise: Set if this silo has to train by DP-SGD.
+        features: The capabilities that the client announces in its Hello.
     """
 
     def __init__(
@@ -118,7 +123,8 @@ class Protection:
         while self._file and self._approved and self.undebited:
             debited = replace(self._approved, undebited=False)
             with contextlib.suppress(UmbelError):
-                if replace(privacy_file.read(self._file), endorsement=debited.endorsement) == debited:
+                current = privacy_file.read(self._file)
+                if replace(current, endorsement=debited.endorsement) == debited:  # the endorsement may differ too
                     self._approved = debited
                     return
             await asyncio.sleep(LOOK_SECONDS)
@@ -128,7 +134,7 @@ class Protection:
         return self.aggregation.outdated(welcome)
 
     def join(self, job_uid: str) -> None:
-        """Raises CodeFault."""
+        """Opens the job's privacy budget and its record of sent rounds. Raises CodeFault."""
         if self._notes_rounds and (self._sent is None or self._sent.job != job_uid):
             self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
@@ -142,12 +148,13 @@ class Protection:
         await self.aggregation.take(link, step)
 
     async def admits(self, running: RunningTask) -> bool:
-        """Whether this task may begin. If not, it is declined."""
+        """Charges the task to the budget, and returns whether it may begin. If not, it is declined."""
         await self.until_debited()
         task = running.task
         terms = self._terms
         if task.phase == pb.TRAIN and terms is not None and terms.only_evaluates(self.silo):
-            if terms.client == STAND_IN and task.round > task.rounds:  # its script only runs to its end
+            is_script = terms.client == STAND_IN
+            if is_script and task.round > task.rounds:  # its script only runs to its end
                 return True
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)
@@ -158,7 +165,8 @@ class Protection:
         return running.reply is None
 
     def _charge(self, running: RunningTask, budget: StoredBudget) -> Reply | None:
-        """Work that is never sent costs too, since an optimizer can carry it into the next. Returns a decline."""
+        """Charges before the work, since an optimizer's state can carry an unsent result into the next round.
+        Returns None on success, and else a Decline."""
         round_ = running.task.round
         if not budget.has_room(_kind(running), round_):
             log.warning("round %d: declined, as the privacy budget of %s is spent", round_, self._state)
@@ -222,7 +230,8 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
         yield "spec.seed", welcome.seed == terms.seed
         yield "spec.metrics", bounded == terms.ranges
         yield "spec.model.localParameters", messages.private_patterns(welcome) == list(terms.local_parameters)
-        yield "spec.strategy", welcome.algorithm.name in ("", terms.strategy) and not (noise and welcome.algorithm.name)
+        allowed_algorithms = ("",) if noise else ("", terms.strategy)
+        yield "spec.strategy", welcome.algorithm.name in allowed_algorithms
     if terms.noise or terms.secure_aggregation:  # the config can select rows, and their number is declared exactly
         config = json.loads(welcome.config_json or "{}")
         yield "spec.app.config", (without_result(config) if terms.preparation else config) == terms.config_of(silo)

@@ -1,15 +1,20 @@
 """The bytes of one block of the 4-bit codec. `codecs` cuts a layout into blocks.
 
 Each 64 values share a scale, so that an outlier costs few of them their precision. That makes 4.25 bits a value. The
-rounding is to the nearest level, and biased, so whoever uses this codec has to send its errors later.
+rounding is to the nearest level, and biased, so the sender has to add the rounding error to its next update.
+
+A block has the scales of its groups as bfloat16, and then two values in each byte.
 """
 
 from __future__ import annotations
+
+import math
 
 import numpy as np
 from numpy.typing import NDArray
 
 GROUP = 64  # values with one scale
+SCALE_BYTES = 2
 LEVELS = 7
 ZERO = 8  # the four bits of level 0
 # Adding it rounds a small float32 to an integer, and leaves that integer plus ZERO in the lowest byte.
@@ -21,7 +26,7 @@ Floats = NDArray[np.float32]
 
 def block_length(size: int) -> int:
     """Returns the bytes of a block with so many values."""
-    return 2 * -(-size // GROUP) + -(-size // 2)
+    return SCALE_BYTES * math.ceil(size / GROUP) + math.ceil(size / 2)
 
 
 def pack(blocks: Floats) -> bytes:
@@ -30,27 +35,29 @@ def pack(blocks: Floats) -> bytes:
     padded = np.pad(blocks, ((0, 0), (0, -size % GROUP))) if size % GROUP else blocks
     groups = padded.reshape(count, -1, GROUP)
     levels = np.abs(groups)
-    # Magnitudes have the order of their bits, and NumPy compares integers faster.
+    # Non-negative floats sort like their bit patterns, and NumPy compares integers faster.
     largest = levels.view(np.uint32).max(axis=2).view(np.float32)
     with np.errstate(all="ignore"):  # the server refuses what is not finite
-        bits = ((largest / np.float32(LEVELS)).view(np.uint32) >> 16).astype(np.uint16)
+        bits = ((largest / np.float32(LEVELS)).view(np.uint32) >> 16).astype(np.uint16)  # cut to bfloat16
         scales = bits.view("bfloat16").astype(np.float32)
         np.divide(groups, np.where(scales == 0, np.float32(1), scales)[..., np.newaxis], out=levels)
         if not np.isfinite(scales).all() or scales[scales < SMALLEST_USUAL].any():
             np.clip(np.nan_to_num(levels, copy=False), -LEVELS, LEVELS, out=levels)
         levels += ROUNDER
+    # Take the lowest byte of each float, and then pack each pair of them: 0x0B0A becomes 0xBA.
     neighbors = levels.view(np.uint32).astype(np.uint8).reshape(count, -1).view(np.uint16)
     neighbors |= neighbors >> 4
     pairs = neighbors.astype(np.uint8)
-    return np.concatenate([bits.view(np.uint8), pairs[:, : -(-size // 2)]], axis=1).tobytes()
+    return np.concatenate([bits.view(np.uint8), pairs[:, : math.ceil(size / 2)]], axis=1).tobytes()
 
 
 def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> float:
-    """``data``: whole blocks with ``size`` values each. It is overwritten. Returns 0, since the errors come later."""
+    """Decodes ``data``, which has whole blocks of ``size`` values, and overwrites it. Returns the allowance for the
+    squared rounding error, as every decoder does. It is 0, because the sender makes up for that error."""
     rows = data.reshape(-1, block_length(size))
-    groups = -(-size // GROUP)
-    scales = np.ascontiguousarray(rows[:, : 2 * groups]).view("bfloat16").astype(np.float32)
-    pairs = rows[:, 2 * groups :]
+    groups = math.ceil(size / GROUP)
+    scales = np.ascontiguousarray(rows[:, : SCALE_BYTES * groups]).view("bfloat16").astype(np.float32)
+    pairs = rows[:, SCALE_BYTES * groups :]
     neighbors = np.zeros((len(rows), groups * GROUP // 2), np.uint16)
     neighbors[:, : pairs.shape[1]] = pairs
     shifted = neighbors << 4
@@ -62,6 +69,6 @@ def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> flo
     with np.errstate(all="ignore"):
         values.reshape(len(rows), groups, GROUP)[...] *= scales[..., np.newaxis]
         into.reshape(-1, size)[...] = values[:, :size]
-    for copy in (data, scales, neighbors, shifted, values):
+    for copy in (data, scales, neighbors, shifted, values):  # leave no copy of the update in memory
         copy.view(np.uint8).fill(0)
     return 0.0

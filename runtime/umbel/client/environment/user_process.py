@@ -37,7 +37,7 @@ class UserProcess:
         workdir: The arguments of `workdir.enter`. By default it stays where it was started.
         seed: For the default generators while the code loads. It is the same in all silos.
         state: The silo's state directory, if the code trains there in this very process.
-        gpu_ranks: The number of ranks that need one each of the GPUs that this process sees.
+        gpu_ranks: How many ranks need a GPU of their own, among those that this process sees.
         tell: Gets a notice, as `Notices.tell` does.
     """
 
@@ -64,7 +64,7 @@ class UserProcess:
 
 def variables(started_by: StartedBy) -> dict[str, str]:
     """Returns the environment of such a process. The number of threads changes the last bits of sums. A silo chooses
-    it, and elsewhere it is that of `umbel run`, unless the user has set it."""
+    that number. Elsewhere it is one, unless the user has set another."""
     return dict(os.environ) if started_by is StartedBy.SILO else ONE_THREAD | dict(os.environ)
 
 

@@ -11,7 +11,7 @@ import mmap
 from umbel.client.usercode import memory
 
 SIZE = mmap.PAGESIZE
-STOPPED, DROPPED, PASSED, HELD, LIMIT = range(5)  # indices of the words; `Points` uses the last three
+STOPPED, DROPPED, PASSED, HELD, LIMIT = range(5)  # indices of the words; `ranks.points` uses the last three
 
 
 class Control:
