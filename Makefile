@@ -143,7 +143,7 @@ test-demo: system-programs .venv/.frameworks  ## part: the demo with the tutoria
 test-versions:  ## part: lint-elsewhere, test-lowest and test-newest
 	@hack/make-each lint-elsewhere test-lowest test-newest
 
-test-oldest: system-programs .venv/.frameworks  ## part: tests/api on the oldest supported Kubernetes, which is built first
+test-oldest: system-programs .venv/.frameworks  ## part: tests/api on the oldest supported Kubernetes
 	UMBEL_KUBERNETES=oldest $(SUDO) $(PYTEST) $(MORE_WORKERS) tests/api
 
 test-frameworks:  ## the parts from test-smoke to test-adapters; no root, but 7 GB
