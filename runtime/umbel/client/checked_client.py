@@ -46,7 +46,7 @@ log = logging.getLogger("umbel.client")
 
 NO_TASK = TaskRequest(train=False, round=0)
 LOST = (
-    "this silo's state of earlier rounds is gone, so the silo starts without it; "
+    "this silo's state of earlier rounds is gone, so the silo starts without it, or from an older one; "
     "keep its state directory on a persistent volume"
 )
 BIASES = ". The server's sums still hold it, which biases the model for good: start a new job from the last model"

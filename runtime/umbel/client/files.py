@@ -22,7 +22,7 @@ class DamagedState(Unsuitable):
 
     def __init__(self, path: Path) -> None:
         super().__init__(
-            f"{path} is damaged or missing; stop the client, and restore the file from a backup, or delete "
+            f"{path} is damaged or missing; stop the client, and restore the file from a backup, or delete all "
             "private-*.safetensors in its state directory to go on without its state, so a script from its first epoch"
         )
 

@@ -157,8 +157,11 @@ class ClientFiles:
         return self._read(max(wanted)) if wanted else {}
 
     def is_lost(self, task: TaskRequest) -> bool:
-        """Whether the server has committed a state of this silo that is not here."""
-        return bool(task.receipt) and not self.receipt
+        """Whether the server has committed a state of this silo that is not here. Call `state_for` first."""
+        if not task.receipt:
+            return False
+        only_older_ones = max(self._generations, default=0) < task.committed_round <= task.version
+        return only_older_ones or not self.receipt
 
     def remove_script_checkpoints(self, task: TaskRequest, in_use: Path | None) -> None:
         """Removes those from which the script will never resume. A new training replaces the pending state."""

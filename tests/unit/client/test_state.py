@@ -89,6 +89,15 @@ def test_a_job_that_continues_another_takes_over_its_state_once(tmp_path, monkey
         receipt = files.propose(task, {"h": np.array(round_)})
 
 
+def test_a_silo_notices_that_only_an_older_state_is_left(tmp_path):
+    _, receipt = train(tmp_path, 2, train(tmp_path, 1, 0)[1])
+    (tmp_path / "private-pending.safetensors").unlink()
+    files = ClientFiles(tmp_path, "uid")
+    task = TaskRequest(True, 3, receipt=receipt, committed_round=2)
+    assert files.state_for(task)["h"] == 1
+    assert files.is_lost(task)
+
+
 def test_a_silo_notices_that_a_committed_state_is_gone(tmp_path):
     assert not ClientFiles(tmp_path, "uid").is_lost(TaskRequest(True, 1, receipt=0))
     task = TaskRequest(True, 2, receipt=train(tmp_path, 1, 0)[1], committed_round=1)
