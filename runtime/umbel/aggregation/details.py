@@ -1,6 +1,7 @@
 """What is released of a pooled metric beside its value: a confidence interval, and counts for the report's figures.
 
-No released count lies between 0 and the privacy threshold ``least``.
+No count in a figure lies between 0 and the privacy threshold ``least``. A ratio's numerator may, and follows from the
+ratio and its interval.
 """
 
 from __future__ import annotations

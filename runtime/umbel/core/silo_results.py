@@ -5,7 +5,8 @@ choose the best model or stop the job.
 
 With results by silo, a pooled value less the published ones would reveal whatever was withheld. So a value of too few
 examples does not enter a pooled value either. A silo with a rare class does enter it, since choosing silos by their
-outcomes would bias it. Its counts are protected by withholding those of a second silo.
+outcomes would bias it. Its counts are protected by withholding the same metrics of a second silo. That includes AUC and
+average precision, whose values and intervals tell how many examples each class has.
 """
 
 from __future__ import annotations
@@ -31,8 +32,7 @@ class EvaluationSums:
         self._new_reducer = new_reducer
         self._external = new_reducer()
         self._by_silo: dict[str, dict[str, Any]] = {}
-        self._of_counts: set[str] = set()  # the metrics that come from a confusion matrix
-        self._with_few_counts: set[str] = set()  # the silos that have them withheld
+        self._withheld: set[tuple[str, str]] = set()  # (role, metric) if a silo has it withheld for a rare class
 
     def add(self, silo: str, examples: int, metrics: Mapping[str, float]) -> None:
         is_test = silo in self._test_silos
@@ -44,23 +44,21 @@ class EvaluationSums:
             small = {name for name, total in own.sums.items() if total.members and total.examples < least}
             pooled.dropped[BELOW_MIN_EXAMPLES] += len(small)
             metrics = {name: value for name, value in metrics.items() if name not in small}
-            self._by_silo[silo] = {"role": "Evaluate" if is_test else "Train", **self._released(own, min_cohort=1)}
-            self._of_counts |= _of_counts(own)
-            if (_of_counts(own) - small) & _resting_on_few(own, least):
-                self._with_few_counts.add(silo)
+            role = "Evaluate" if is_test else "Train"
+            self._by_silo[silo] = {"role": role, **self._released(own, min_cohort=1)}
+            self._withheld |= {(role, name) for name in _resting_on_few(own, least) - small}
         pooled.add(examples, metrics)
 
     def by_silo(self) -> dict[str, dict[str, Any]]:
         """Returns each silo's results, by its name; {} unless the job asks for them."""
         results = deepcopy(dict(sorted(self._by_silo.items())))
-        for role in {results[silo]["role"] for silo in self._with_few_counts}:
+        for role, name in self._withheld:
             peers = [own for own in results.values() if own["role"] == role]
-            shown = [own for own in peers if self._of_counts & own["metrics"].keys()]
+            shown = [own for own in peers if name in own["metrics"]]
             if shown and len(peers) >= self._spec.privacy.min_cohort:
                 smallest = min(shown, key=lambda own: own["examples"])
-                for name in self._of_counts:
-                    smallest["metrics"].pop(name, None)
-                    smallest["intervals"].pop(name, None)
+                del smallest["metrics"][name]
+                smallest["intervals"].pop(name, None)
         return results
 
     def external(self) -> dict[str, Any]:

@@ -188,3 +188,7 @@ def test_a_printed_number_is_true_for_every_value_that_the_rounding_allows():
 )
 def test_a_p_shows_its_side_of_five_percent(p, written):
     assert digits.rounded_p(p) == written
+
+
+def test_a_rare_level_is_not_shown_as_zero_percent():
+    assert Wording({"results": "Rounded"}).count_of(15, 100_000) == "15 (<0.1%)"

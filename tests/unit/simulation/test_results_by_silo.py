@@ -182,6 +182,7 @@ class OneIll(Mean):
         ill = np.arange(40) >= (39 if ctx.silo == "west" else 20)
         scores = np.linspace(0.1, 0.9, 40)
         pooled = {"auc": umbel.metrics.auc(ill, scores), "recall": umbel.metrics.recall(ill, scores > 0.7)}
+        pooled["ap"] = umbel.metrics.average_precision(ill, scores)
         pooled["f1"] = umbel.metrics.f1(ill, scores > 0.5)
         pooled["macro"] = umbel.metrics.auc(ill, np.column_stack([1 - scores, scores]), label="macro")
         return umbel.Evaluation(40, pooled | {"accuracy": 30 / 40})
@@ -191,12 +192,12 @@ one_ill = OneIll()
 
 
 def test_a_result_and_its_interval_are_shown_together_or_not_at_all(tmp_path: Path) -> None:
-    metrics = ["auc", "macro", "recall", "f1", "accuracy"]
+    metrics = ["auc", "ap", "macro", "recall", "f1", "accuracy"]
     last = simulated(tmp_path, TRAINING, f"{__name__}:one_ill", results=BY_SILO, metrics=metrics)[-1]
     north, south, west = last["bySilo"].values()
     assert south["metrics"].keys() == set(metrics)
     assert all(own["metrics"].keys() == own["intervals"].keys() for own in (north, south, west))
-    assert north["metrics"].keys() == {"auc", "macro", "accuracy"}, "or the pooled recall would give west's away"
+    assert north["metrics"].keys() == {"accuracy"}, "or its counts and the pooled ones would give west's away"
     assert west["metrics"] == {"accuracy": 0.75}
     assert west["intervals"] == {"accuracy": pytest.approx(binomtest(30, 40).proportion_ci(method="wilson"), abs=6e-4)}
     assert last["evaluate"]["recall"] == 21 / 41

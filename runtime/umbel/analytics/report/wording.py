@@ -98,7 +98,8 @@ class Wording:
     def share(self, share: float, rows: int) -> str:
         """Writes the percentage that ``rows`` are of a total. Rounding moves both by up to 2."""
         if self.is_rounded:
-            return percent(share, 2 * (1 + share) / (rows / share - 2) if share else 0)
+            error = 2 * (1 + share) / (rows / share - 2) if share else 0
+            return "<0.1%" if 0 < share + error < 0.001 else percent(share, error)
         return "<0.1%" if 0 < share < 0.0005 else f"{share:.1%}"
 
     def count_of(self, value: int | None, total: int | None) -> str:
