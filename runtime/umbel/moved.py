@@ -58,6 +58,7 @@ MOVED = {
     "umbel.analytics.earlier_results.prediction": "umbel.analytics.models.prediction",
     "umbel.analytics.models.overlap": "umbel.analytics.exact.overlap",
     "umbel.analytics.thresholds": "umbel.manifest.thresholds",
+    "umbel.client.usercode.breakpoints": "umbel.client.environment.breakpoints",
     "umbel.common.lifeline": "umbel.common.processes.lifeline",
     "umbel.common.process_start": "umbel.common.processes.process_start",
     "umbel.energy": "umbel.report.energy",

@@ -59,7 +59,8 @@ def checked_table(path: Path, analysis: Analysis, given: TableSettings) -> Table
             elif error.reason == "PersonMissing":
                 settings = settings.model_copy(update={"person": None})
             else:
-                faults += [STOPPED] * (len(faults) > 1)
+                if len(faults) > 1:
+                    faults.append(STOPPED)
                 break
     faults = [*(f"{path}: {text}" for text in settings.uneven_rows), *faults]
     if table is not None:

@@ -21,7 +21,10 @@ ROLES = {"Train": "training", "Evaluate": "test"}
 def shown_records(records: Sequence[Record]) -> list[Record]:
     """Returns the last evaluation with such results, after that of the best model if the job keeps another one."""
     having = [record for record in records if record.by_silo or record.external]
-    return [record for record in having if record.best][-1:] * (bool(having) and not having[-1].best) + having[-1:]
+    best = [record for record in having if record.best]
+    if best and not having[-1].best:
+        return [best[-1], having[-1]]
+    return having[-1:]
 
 
 def rows_of(record: Record) -> list[list[str]]:

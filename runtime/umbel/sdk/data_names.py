@@ -193,4 +193,5 @@ def is_frame(value: Any) -> bool:
 
 def listed(names: Sequence[Any]) -> str:
     """Returns the first names, as one line of bounded length."""
-    return ", ".join(repr(str(name)[:60]) for name in names[:MOST_LISTED]) + " …" * (len(names) > MOST_LISTED)
+    first = ", ".join(repr(str(name)[:60]) for name in names[:MOST_LISTED])
+    return f"{first} …" if len(names) > MOST_LISTED else first

@@ -355,5 +355,5 @@ def trees(words: Wording, step: Json) -> Iterator[ReportTable]:
     yield ReportTable(title, ["", curve["metric"], *(["AUC"] if areas else [])], rows, notes)
     found = step["importances"]
     rows = [[words.label(feature["feature"]), f"{feature['gain']:.1%}", count(feature["splits"])] for feature in found]
-    more = [f"result.json has all {len(found)} features."] * (len(found) > MOST_FEATURES)
+    more = [f"result.json has all {len(found)} features."] if len(found) > MOST_FEATURES else []
     yield ReportTable("Importance of the features", ["", "share of the gain", "splits"], rows[:MOST_FEATURES], more)
