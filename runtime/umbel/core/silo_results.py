@@ -5,7 +5,7 @@ choose the best model or stop the job.
 
 With results by silo, a pooled value less the published ones would reveal whatever was withheld. So a value of too few
 examples does not enter a pooled value either. A silo with a rare class does enter it, since choosing silos by their
-outcomes would bias it. Its counts are protected by withholding the same metrics of a second silo. That includes AUC and
+outcomes would bias it. Its counts are protected by withholding those of a second silo. That includes its AUC and
 average precision, whose values and intervals tell how many examples each class has.
 """
 
@@ -13,13 +13,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from copy import deepcopy
+from itertools import product
 from typing import Any
 
 from umbel.aggregation.details import has_rare_class, wilson
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
 from umbel.job import FederatedJob
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk.pooled import BY_CLASS
+from umbel.sdk.pooled import BY_CLASS, CURVES
 
 
 class EvaluationSums:
@@ -32,7 +33,8 @@ class EvaluationSums:
         self._new_reducer = new_reducer
         self._external = new_reducer()
         self._by_silo: dict[str, dict[str, Any]] = {}
-        self._withheld: set[tuple[str, str]] = set()  # (role, metric) if a silo has it withheld for a rare class
+        self._of_classes: set[str] = set()  # the metrics that tell how many examples a class has
+        self._roles_with_few: set[str] = set()  # of the silos that have such a metric withheld
 
     def add(self, silo: str, examples: int, metrics: Mapping[str, float]) -> None:
         is_test = silo in self._test_silos
@@ -46,13 +48,15 @@ class EvaluationSums:
             metrics = {name: value for name, value in metrics.items() if name not in small}
             role = "Evaluate" if is_test else "Train"
             self._by_silo[silo] = {"role": role, **self._released(own, min_cohort=1)}
-            self._withheld |= {(role, name) for name in _resting_on_few(own, least) - small}
+            self._of_classes |= _of_classes(own)
+            if _resting_on_few(own, least) - small:
+                self._roles_with_few.add(role)
         pooled.add(examples, metrics)
 
     def by_silo(self) -> dict[str, dict[str, Any]]:
         """Returns each silo's results, by its name; {} unless the job asks for them."""
         results = deepcopy(dict(sorted(self._by_silo.items())))
-        for role, name in self._withheld:
+        for role, name in product(self._roles_with_few, self._of_classes):
             peers = [own for own in results.values() if own["role"] == role]
             shown = [own for own in peers if name in own["metrics"]]
             if shown and len(peers) >= self._spec.privacy.min_cohort:
@@ -92,7 +96,14 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
     return [round(end, 3) for end in wilson(value * examples, examples)]
 
 
+def _of_classes(sums: Reducer) -> set[str]:
+    """Returns the metrics that come from a confusion matrix, or from each class's histogram of scores."""
+    of_scores = {name for name, total in sums.sums.items() if any(kind.startswith(CURVES) for kind in total.kinds)}
+    return _of_counts(sums) | of_scores
+
+
 def _of_counts(sums: Reducer) -> set[str]:
+    """Returns the metrics that come from a confusion matrix."""
     return {name for name, total in sums.sums.items() if any(map(BY_CLASS.fullmatch, total.kinds))}
 
 

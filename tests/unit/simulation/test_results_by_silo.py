@@ -204,3 +204,19 @@ def test_a_result_and_its_interval_are_shown_together_or_not_at_all(tmp_path: Pa
     assert last["evaluate"]["auc"] < 1, "only west's patients can make it less"
     low, high = binomtest(90, 120).proportion_ci(method="wilson")
     assert f"0.75 [{low:.3f} to {high:.3f}]" in (tmp_path / "report.html").read_text()
+
+
+class WestReportsRecall(OneIll):
+    def evaluate(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Evaluation:
+        found = super().evaluate(parameters, ctx).metrics
+        return umbel.Evaluation(40, {"recall": found["recall"]} if ctx.silo == "west" else {**found, "loss": 0.5})
+
+
+west_reports_recall = WestReportsRecall()
+
+
+def test_a_second_silo_also_loses_the_metrics_that_the_first_does_not_report(tmp_path: Path) -> None:
+    metrics = ["auc", "ap", "recall", "f1", "accuracy"]
+    last = simulated(tmp_path, TRAINING, f"{__name__}:west_reports_recall", results=BY_SILO, metrics=metrics)[-1]
+    north, south, west = (own["metrics"].keys() for own in last["bySilo"].values())
+    assert (north, south, west) == ({"accuracy", "loss"}, {*metrics, "loss"}, set())
