@@ -122,8 +122,12 @@ class SiloRegistry:
 
     async def _write(self, name: str, after: dict[str, Any]) -> None:
         body = {"apiVersion": SILO.api_version, "kind": SILO.kind, "metadata": {"name": name}, "status": after}
+        before = self._silos.get(name)
         with contextlib.suppress(ApiError, AccessError):  # tried again within seconds
-            self._silos[name] = _trimmed(await self._kube.apply_status(body, manager=names.HUB_MANAGER))
+            stored = await self._kube.apply_status(body, manager=names.HUB_MANAGER)
+            # What the watch has reported meanwhile may be newer than this answer, and would not be reported again.
+            if before is not None and self._silos.get(name) is before:
+                self._silos[name] = _trimmed(stored)
 
 
 def _trimmed(item: Object) -> Object:
