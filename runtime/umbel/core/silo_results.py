@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from copy import deepcopy
-from itertools import product
 from typing import Any
 
 from umbel.aggregation.details import has_rare_class, wilson
@@ -34,7 +33,7 @@ class EvaluationSums:
         self._external = new_reducer()
         self._by_silo: dict[str, dict[str, Any]] = {}
         self._of_classes: set[str] = set()  # the metrics that tell how many examples a class has
-        self._roles_with_few: set[str] = set()  # of the silos that have such a metric withheld
+        self._withheld: set[tuple[str, str]] = set()  # (role, metric) if a silo has it withheld for a rare class
 
     def add(self, silo: str, examples: int, metrics: Mapping[str, float]) -> None:
         is_test = silo in self._test_silos
@@ -49,21 +48,28 @@ class EvaluationSums:
             role = "Evaluate" if is_test else "Train"
             self._by_silo[silo] = {"role": role, **self._released(own, min_cohort=1)}
             self._of_classes |= _of_classes(own)
-            if _resting_on_few(own, least) - small:
-                self._roles_with_few.add(role)
+            self._withheld |= {(role, name) for name in _resting_on_few(own, least) - small}
         pooled.add(examples, metrics)
 
     def by_silo(self) -> dict[str, dict[str, Any]]:
         """Returns each silo's results, by its name; {} unless the job asks for them."""
         results = deepcopy(dict(sorted(self._by_silo.items())))
-        for role, name in product(self._roles_with_few, self._of_classes):
-            peers = [own for own in results.values() if own["role"] == role]
-            shown = [own for own in peers if name in own["metrics"]]
-            if shown and len(peers) >= self._spec.privacy.min_cohort:
-                smallest = min(shown, key=lambda own: own["examples"])
-                del smallest["metrics"][name]
-                smallest["intervals"].pop(name, None)
+        for silo in self._second_silos():
+            for name in self._of_classes:
+                results[silo]["metrics"].pop(name, None)
+                results[silo]["intervals"].pop(name, None)
         return results
+
+    def _second_silos(self) -> set[str]:
+        """For each metric that one silo has withheld, returns the smallest silo of that role that would show it."""
+        chosen = set()
+        for role, name in self._withheld:
+            peers = {silo: own for silo, own in self._by_silo.items() if own["role"] == role}
+            showing = [(own["examples"], silo) for silo, own in peers.items() if name in own["metrics"]]
+            if showing and len(peers) >= self._spec.privacy.min_cohort:
+                _, smallest = min(showing)
+                chosen.add(smallest)
+        return chosen
 
     def external(self) -> dict[str, Any]:
         """Returns the numbers of test silos that have evaluated and that are missing, with their pooled results if they

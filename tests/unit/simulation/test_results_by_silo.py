@@ -220,3 +220,31 @@ def test_a_second_silo_also_loses_the_metrics_that_the_first_does_not_report(tmp
     last = simulated(tmp_path, TRAINING, f"{__name__}:west_reports_recall", results=BY_SILO, metrics=metrics)[-1]
     north, south, west = (own["metrics"].keys() for own in last["bySilo"].values())
     assert (north, south, west) == ({"accuracy", "loss"}, {*metrics, "loss"}, set())
+
+
+class NorthReportsAp(WestReportsRecall):
+    def evaluate(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Evaluation:
+        found = super().evaluate(parameters, ctx).metrics
+        return umbel.Evaluation(40, {"ap": found["ap"]} if ctx.silo == "north" else found)
+
+
+class NorthPredictsFew(Mean):
+    """Every silo has 20 ill patients among 40. The model finds 3 of them in north, and all of them elsewhere."""
+
+    def evaluate(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Evaluation:
+        ill = np.arange(40) >= 20
+        predicted = np.arange(40) >= (37 if ctx.silo == "north" else 20)
+        ap = umbel.metrics.average_precision(ill, np.linspace(0.1, 0.9, 40))
+        return umbel.Evaluation(40, {"ap": ap, "precision": umbel.metrics.precision(ill, predicted)})
+
+
+north_reports_ap = NorthReportsAp()
+north_predicts_few = NorthPredictsFew()
+
+
+@pytest.mark.parametrize(("client", "withheld"), [("north_reports_ap", "recall"), ("north_predicts_few", "precision")])
+def test_the_second_silo_is_one_that_would_show_the_withheld_metric(tmp_path: Path, client: str, withheld: str) -> None:
+    last = simulated(tmp_path, TRAINING, f"{__name__}:{client}", results=BY_SILO, metrics=["ap", withheld])[-1]
+    north, south, _ = last["bySilo"].values()
+    assert north["metrics"].keys() == {"ap"}
+    assert not {"ap", withheld} & {*south["metrics"], *south["intervals"]}
