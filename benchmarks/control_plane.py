@@ -28,7 +28,7 @@ from typing import IO, Any
 import psutil
 
 from umbel.wire.pki import new_request
-from umbel_operator.hub.planning.timing import READ_SECONDS
+from umbel_operator.hub.planning.requeue_intervals import READ_SECONDS
 from umbel_operator.kube import FEDERATED_CLIENT, Kube
 
 ROOT = Path(__file__).parents[1]

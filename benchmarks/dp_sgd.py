@@ -26,7 +26,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel.client.initial import make
-from umbel.core.silo_noise import dp_sgd
+from umbel.core.example_dp import dp_sgd
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 

@@ -36,7 +36,7 @@ from processes import HERE, ONE_THREAD, Work, write_job
 from safetensors import safe_open
 from safetensors.numpy import save_file
 
-from umbel.client.ranks.meeting import free_port
+from umbel.client.ranks.rendezvous import free_port
 from umbel.job import load, resolve
 from umbel.runner.planning.estimate import model_size
 from umbel.server.storage.tensors import digest_of

@@ -24,12 +24,12 @@ from processes import HERE, Server, Work
 
 from umbel.aggregation.query import Query
 from umbel.job import parse, resolve
-from umbel.masking import masks
-from umbel.masking.identity import Identity
-from umbel.masking.server_sum import ServerSum
-from umbel.masking.silo_sum import SiloSum
-from umbel.masking.update_words import UpdateWords
 from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.secure_aggregation import masks
+from umbel.secure_aggregation.identity import Identity
+from umbel.secure_aggregation.server_sum import ServerSum
+from umbel.secure_aggregation.silo_sum import SiloSum
+from umbel.secure_aggregation.update_words import UpdateWords
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import Layout
 from umbel.wire import pki

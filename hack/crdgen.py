@@ -18,7 +18,7 @@ from typing import Any
 import yaml
 from crd import client, entries, fields, strategies
 
-from umbel.manifest.notation import Dumper
+from umbel.manifest.yaml_io import Dumper
 from umbel_operator.client_schema import SpecModel, StatusModel
 
 ROOT = Path(__file__).resolve().parents[1]

@@ -16,14 +16,14 @@ import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from umbel.aggregation.fixed_point import encode
 from umbel.aggregation.query import Query
-from umbel.aggregation.words import encode
 from umbel.job import parse, resolve
-from umbel.masking import answers, census, exact, masks, shamir
-from umbel.masking.carries import LongNumbers
-from umbel.masking.silo_sum import NONCE, roll_of
-from umbel.masking.update_words import UpdateWords, layout_digest
 from umbel.privacy.terms import JobTerms
+from umbel.secure_aggregation import answers, census, exact, masks, shamir
+from umbel.secure_aggregation.carries import LongNumbers
+from umbel.secure_aggregation.silo_sum import NONCE, roll_of
+from umbel.secure_aggregation.update_words import UpdateWords, layout_digest
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 

@@ -17,7 +17,7 @@ import xxhash
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from umbel.aggregation.words import encode
+from umbel.aggregation.fixed_point import encode
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.packing import pack
 from umbel.tensors import codecs

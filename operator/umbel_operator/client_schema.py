@@ -35,8 +35,8 @@ from umbel.manifest.fields.scalars import (
     Quantity,
     SiloName,
 )
+from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.strategies import OBJECT
-from umbel.manifest.translate import faults_of
 from umbel_operator.conditions import MESSAGE_CHARACTERS, Status
 
 Desired = Literal["Running", "Suspended", "Finished"]

@@ -16,7 +16,7 @@ from aiohttp import web
 from umbel.wire.listening import listen
 from umbel_operator import names
 from umbel_operator.kube import LEASE, ApiError, Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 BEAT_SECONDS = 20.0
 DEAF_SECONDS = 120.0

@@ -13,6 +13,7 @@ from __future__ import annotations
 from umbel.manifest.changes import mutable_while_running
 from umbel.manifest.errors import Fault, JobError
 from umbel.manifest.fields.app import App, Initial, Keep, Metadata, Model, Output
+from umbel.manifest.fields.job import API_VERSION, KIND, FederatedJob, Spec, Strategy
 from umbel.manifest.fields.kubernetes import Pool, Resources, Server, Silo, SiloSelector
 from umbel.manifest.fields.rounds import (
     DifferentialPrivacy,
@@ -24,7 +25,6 @@ from umbel.manifest.fields.rounds import (
     Rounds,
     StopWhen,
 )
-from umbel.manifest.fields.whole import API_VERSION, KIND, FederatedJob, Spec, Strategy
 from umbel.manifest.read import load, parse
 from umbel.manifest.resolve import resolve
 

@@ -70,8 +70,8 @@ MOVED = {
         for name in ("compatibility", "programs", "protection", "risks", "roles", "scripts")
     },
     "umbel.manifest.rules": "umbel.manifest.strategies",
-    "umbel.privacy.server": "umbel.aggregation.member_noise",
-    "umbel.privacy.silo": "umbel.core.silo_noise",
+    "umbel.privacy.server": "umbel.aggregation.member_dp",
+    "umbel.privacy.silo": "umbel.core.example_dp",
     "umbel.runner.planning.preflight": "umbel.runner.planning.option_checks",
     "umbel.tracking": "umbel.server.tracking",
     **{f"umbel.wire.{name}": f"umbel.common.processes.{name}" for name in ("child", "forks", "orphans", "spawn")},
@@ -88,6 +88,22 @@ MOVED = {
     "umbel.server.starting": "umbel.server.job_server",
     "umbel.simulation.counting": "umbel.simulation.one_by_one",
     "umbel.simulation.spread": "umbel.simulation.details",
+    # Renamed after 0.5.0.
+    "umbel.aggregation.member_noise": "umbel.aggregation.member_dp",
+    "umbel.aggregation.words": "umbel.aggregation.fixed_point",
+    "umbel.client.link": "umbel.client.current_session",
+    "umbel.client.ranks.meeting": "umbel.client.ranks.rendezvous",
+    "umbel.client.session": "umbel.client.reconnect_loop",
+    "umbel.core.residual": "umbel.core.topk_error_feedback",
+    "umbel.core.silo_half": "umbel.core.client_algorithm",
+    "umbel.core.silo_noise": "umbel.core.example_dp",
+    "umbel.manifest.fields.whole": "umbel.manifest.fields.job",
+    "umbel.manifest.notation": "umbel.manifest.yaml_io",
+    "umbel.manifest.translate": "umbel.manifest.pydantic_errors",
+    "umbel.masking": "umbel.secure_aggregation",
+    "umbel.privacy.budget": "umbel.privacy.rdp_accountant",
+    "umbel.privacy.tight": "umbel.privacy.pld_accountant",
+    "umbel.rounds.terms": "umbel.rounds.settings",
 }
 
 

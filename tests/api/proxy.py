@@ -204,7 +204,7 @@ def _let_in(context: ssl.SSLContext, folder: Path, certificate: str | None, key:
 @contextlib.contextmanager
 def between(kubeconfig: Path) -> Iterator[Proxy]:
     """Runs the proxy. It has the permissions of the kubeconfig, so its callers need none."""
-    from umbel_operator.kube.access import kubeconfig as read
+    from umbel_operator.kube.kubeconfig import kubeconfig as read
 
     access = read(kubeconfig)
     context = ssl.create_default_context(cadata=access.authorities)

@@ -7,10 +7,10 @@ import asyncio
 import pytest
 from umbel_cluster.api import Api
 
+from umbel_operator.agent.audit import chain, writer
+from umbel_operator.agent.audit.store import RecordSecrets
 from umbel_operator.agent.privacy.ledger import Grants
 from umbel_operator.agent.privacy.store import PrivacySecret, signing_key, update_grants
-from umbel_operator.agent.record import chain, writer
-from umbel_operator.agent.record.store import RecordSecrets
 from umbel_operator.kube import Kube
 
 pytestmark = pytest.mark.api

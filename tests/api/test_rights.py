@@ -19,7 +19,7 @@ from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel_operator import names, silo_access
 from umbel_operator.agent.credentials import HubCredentials, RenewedToken
-from umbel_operator.kube import access
+from umbel_operator.kube.kubeconfig import kubeconfig
 
 from . import rights
 from .hub import UMBEL, Operator, clients, gateways, install, made, manifest, until
@@ -140,12 +140,12 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
 async def _renewed(hub: Path) -> None:
     """A silo that was added by hand renews its token after half of its life, and the new token is valid."""
     tokens = RenewedToken(HubCredentials(hub))
-    before = access.kubeconfig(hub)
+    before = kubeconfig(hub)
     for _ in range(2):
         api = tokens.credentials.client()
         await tokens.renew(api, before.namespace)
         await api.close()
-    assert access.kubeconfig(hub).token != before.token
+    assert kubeconfig(hub).token != before.token
     tokens.credentials.close()
 
 

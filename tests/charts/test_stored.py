@@ -14,8 +14,8 @@ from umbel_cluster import charts
 from umbel_cluster.tools import kubernetes
 
 from umbel.manifest import document
-from umbel.manifest.notation import Dumper
 from umbel.manifest.stored import WORDS, as_stored, changes
+from umbel.manifest.yaml_io import Dumper
 
 pytestmark = pytest.mark.system
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from umbel.client.session import Timing
+from umbel.client.reconnect_loop import Timing
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds.members import membership
 from umbel.runner import restarts as of_a_run
@@ -24,7 +24,7 @@ from umbel_operator.agent.backends.slurm import queue
 from umbel_operator.hub.control import orphans
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
-from umbel_operator.hub.planning import job_stage, plan, reconcile, server_pod, timing
+from umbel_operator.hub.planning import job_stage, plan, reconcile, requeue_intervals, server_pod
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos import silo_registry
 from umbel_operator.tunnel import carry
@@ -116,17 +116,17 @@ TIMES = {
     "A job's server: It ends with exit code 0 and does not answer the operator again.": [s(job_stage.SILENT_SECONDS)],
     "The hub's operator: It stays down.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT)],
     "The hub's operator: Its watches stop delivering events.": [minutes(health.DEAF_SECONDS + CHART_PROBE)],
-    "The hub's operator: A connection to the API dies unnoticed.": [s(kube.WATCH_SECONDS)],
-    "The hub's operator: The hub's API server is unreachable.": [s(timing.RETRY_SECONDS[1])],
+    "The hub's operator: A connection to the API dies unnoticed.": [s(kube.client.WATCH_SECONDS)],
+    "The hub's operator: The hub's API server is unreachable.": [s(requeue_intervals.RETRY_SECONDS[1])],
     "The hub's operator: Somebody changes or deletes an object of a job.": [
-        s(timing.READ_SECONDS),
+        s(requeue_intervals.READ_SECONDS),
         s(plan.REST_SECONDS),
     ],
     "A silo's agent: The process or its node fails.": [
         s(silo_registry.SILENT_SECONDS),
         s(silo_registry.SILENT_SECONDS + silo_registry.LOOK_SECONDS),
     ],
-    "A silo's agent: The hub's API is out of reach.": [s(kube.PAUSE_SECONDS[1])],
+    "A silo's agent: The hub's API is out of reach.": [s(kube.client.PAUSE_SECONDS[1])],
     "A silo's agent: The agent misses the event that a client is no longer wanted.": [s(agent.SWEEP_SECONDS)],
     "A silo's agent: Its token is not renewed in time.": [
         h(TOKEN / HOUR),
@@ -144,10 +144,10 @@ TIMES = {
         minutes(agent.STUCK_SECONDS + CHART_PROBE),
     ],
     "The entrance and the outlet: All replicas are down, or the ingress refuses new connections.": [
-        s(max(Timing().longest_retry, kube.PAUSE_SECONDS[1]))
+        s(max(Timing().longest_retry, kube.client.PAUSE_SECONDS[1]))
     ],
     "The entrance and the outlet: The outlet ends.": [s(Timing().longest_retry)],
-    "Everything at once: The whole hub cluster restarts.": [s(timing.RETRY_SECONDS[1])],
+    "Everything at once: The whole hub cluster restarts.": [s(requeue_intervals.RETRY_SECONDS[1])],
 }
 
 

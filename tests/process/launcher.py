@@ -98,12 +98,12 @@ def launch_children() -> None:
 
 
 def dial_soon() -> None:
-    from umbel.client import session
+    from umbel.client import reconnect_loop
 
     if pause := os.environ.get("UMBEL_TEST_PAUSE"):
         seconds = float(pause)
-        session.Timing = functools.partial(  # type: ignore[assignment,misc]
-            session.Timing, first_retry=seconds, longest_retry=seconds, patience=seconds
+        reconnect_loop.Timing = functools.partial(  # type: ignore[assignment,misc]
+            reconnect_loop.Timing, first_retry=seconds, longest_retry=seconds, patience=seconds
         )
 
 

@@ -1,4 +1,4 @@
-"""Secure aggregation between real processes, for what only they can show. tests/unit/masking has the protocol."""
+"""Secure aggregation between real processes, for what only they can show. The unit tests have the protocol."""
 
 from __future__ import annotations
 

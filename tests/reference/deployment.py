@@ -36,7 +36,6 @@ from umbel.core.questions.in_process import run_in_process
 from umbel.core.spooled_model import SpooledModel
 from umbel.job import parse, resolve
 from umbel.manifest import preparation
-from umbel.masking.server_side import aggregation_of
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
 from umbel.programs.loading import load_program
@@ -44,6 +43,7 @@ from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages as says
 from umbel.server.programs.preparation import keep_result, result_of_model
 from umbel.server.released_rounds import ReleasedRounds

@@ -19,10 +19,10 @@ from umbel.client import messages
 from umbel.client.protection import Protection
 from umbel.client.running_task import RunningTask
 from umbel.core.global_model import Arrival
-from umbel.masking.rounds import MaskedRounds
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.secure_aggregation.rounds import MaskedRounds
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 

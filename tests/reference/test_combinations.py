@@ -20,11 +20,11 @@ from reference.masked import MaskedDeployment
 from safetensors.numpy import load_file
 
 import umbel
-from umbel.aggregation import member_noise as server_privacy
+from umbel.aggregation import member_dp
 from umbel.aggregation.round import RoundAggregation
 from umbel.aggregation.strategy import StrategyError
 from umbel.client.state import ClientFiles
-from umbel.core import residual
+from umbel.core import topk_error_feedback
 from umbel.core.global_model import GlobalModel
 from umbel.job import JobError
 from umbel.manifest import preparation, strategies
@@ -241,7 +241,7 @@ FAULTS = {
         Case("FedAdam", dtype="bfloat16"),
         (RoundAggregation, "finish", lambda self, model, out, masters: FINISH(self, model, out)),
     ),
-    "a member's update gets too little noise": (Case(noise="Member"), (server_privacy, "ROUNDING", 1.0)),
+    "a member's update gets too little noise": (Case(noise="Member"), (member_dp, "ROUNDING", 1.0)),
     "a continued job forgets the private parameters": (
         Case(private=True, continued=True),
         (ClientFiles, "_take_over", lambda self, earlier: None),
@@ -254,7 +254,10 @@ FAULTS = {
         Case(prepare="vocabulary", test_silos=problem.TEST_SILOS),
         (preparation, "preparing_silos", lambda spec: spec.silos),
     ),
-    "the residual counts twice": (Case(codec="TopK"), (residual, "starting_points", lambda job, work: work.model)),
+    "the residual counts twice": (
+        Case(codec="TopK"),
+        (topk_error_feedback, "starting_points", lambda job, work: work.model),
+    ),
     "a restart forgets the server's residual": (
         Case(event="server restart in training", model_codec="Int4"),
         (GlobalModel, "arrays", lambda self: {}),

@@ -22,7 +22,7 @@ from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
 from umbel_operator.agent.approvals.series import read_series
 from umbel_operator.hub.manifests.common import resolved_manifest
-from umbel_operator.hub.planning.observed import key
+from umbel_operator.hub.observed import key
 from umbel_operator.hub.planning.versions import image_too_old
 
 from .releases import taken_from

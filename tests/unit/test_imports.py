@@ -47,10 +47,10 @@ def test_the_control_plane_imports_one_client_of_kubernetes() -> None:
 import sys
 from umbel.cli.main import run
 run(["hub", "--help"])
-from umbel_operator.kube import access
+from umbel_operator.kube.kubeconfig import Access
 from umbel_operator.kube import connection
 from umbel_operator.hub import main
-connection._client(access.Access("https://127.0.0.1:1"))
+connection._client(Access("https://127.0.0.1:1"))
 print([name for name in ("requests", "urllib3", "kubernetes.config") if name in sys.modules])
 """
     assert python(code).splitlines()[-1] == "[]"

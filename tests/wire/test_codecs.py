@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from umbel.core import residual
+from umbel.core import topk_error_feedback
 from umbel.core.task_batch import JoinedJob, TrainedBatch
 from umbel.tensors.codecs import CODECS, agreed, as_sent, decode, encode, encoded_length, named, usual_error
 from umbel.tensors.layout import Layout
@@ -73,7 +73,7 @@ def test_what_topk_leaves_out_comes_with_later_updates() -> None:
     job, trained = JoinedJob("", 0, {}, layout, codec="topk"), TrainedBatch(update, [1], [1], [{}], [False], [{}])
     for _ in range(200):
         sent = update.copy()
-        residual.carry(job, sent[np.newaxis], trained)
+        topk_error_feedback.carry(job, sent[np.newaxis], trained)
         encoded = b"".join(encode("topk", layout, cut(sent, [64, 4096])))
         total += layout.views(decoded("topk", layout, encoded))["w"]
     assert len(encoded) < layout.nbytes / 15

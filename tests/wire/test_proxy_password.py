@@ -18,7 +18,8 @@ from umbel.wire.registry import transport_for
 from umbel.wire.transport import TransportError
 from umbel_operator.agent.join import client as join
 from umbel_operator.agent.join.decisions import JoinError
-from umbel_operator.kube import access, connection
+from umbel_operator.kube import connection
+from umbel_operator.kube.kubeconfig import Access, usual_proxy
 
 PASSWORD = "madeUp123"
 ENCODED = base64.b64encode(f"user:{PASSWORD}".encode()).decode()
@@ -38,7 +39,7 @@ async def call(caller: str, folder: Path) -> None:
         hub.entrance = lambda: None
         await join.renew(hub, 0.0)
     elif caller == "kubernetes":
-        reach = access.Access(f"https://{HUB}", proxy=access.usual_proxy(f"https://{HUB}"))
+        reach = Access(f"https://{HUB}", proxy=usual_proxy(f"https://{HUB}"))
         async with aiohttp.ClientSession(**connection._session_options(reach)) as session:
             await session.get(reach.server)
     else:

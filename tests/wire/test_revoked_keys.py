@@ -12,7 +12,7 @@ from umbel.common.pinned_keys import NO_KEY, fingerprint
 from umbel.wire import pki, tls
 from umbel.wire.credentials import Credentials
 from umbel_operator.hub.admin import Admin
-from umbel_operator.hub.planning.observed import ServerTerms
+from umbel_operator.hub.observed import ServerTerms
 
 from .cohort import SILOS
 from .deployment import JOB, NAMESPACE, Deployment, deployed, eventually, manifest

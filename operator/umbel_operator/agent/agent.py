@@ -23,7 +23,7 @@ from umbel_operator.agent.metrics import STATES
 from umbel_operator.agent.privacy.gauges import keep_budgets
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.worker import AgentContext, Worker
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER
 
 SWEEP_SECONDS = 300.0

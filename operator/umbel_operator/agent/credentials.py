@@ -15,7 +15,7 @@ import yaml
 from umbel.common.files import stamp, write_private
 from umbel.manifest.text import read_text
 from umbel_operator import kube, logs, silo_access
-from umbel_operator.kube.access import Access, AccessError, kubeconfig, usual_proxy
+from umbel_operator.kube.kubeconfig import Access, AccessError, kubeconfig, usual_proxy
 from umbel_operator.names import AGENT_MANAGER
 
 ADD_AGAIN = (

@@ -16,13 +16,13 @@ from umbel_operator.agent.approvals import counting
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.writer import AuditRecord, unusable
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, Decision, decide
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.store import PrivacyStore
-from umbel_operator.agent.record import entries
-from umbel_operator.agent.record.writer import AuditRecord, unusable
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.time_limit import within_time_limit
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from umbel_operator import kube, names
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 LEASE = names.AGENT
 ANNOTATION = names.AGENT_REPORT

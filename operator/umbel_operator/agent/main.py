@@ -14,12 +14,12 @@ from umbel_operator import health
 from umbel_operator.agent import heartbeat
 from umbel_operator.agent.agent import Agent, AgentIdentity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.selection import OpenBackend
 from umbel_operator.agent.join.hub_access import HubAccess, HubOptions
 from umbel_operator.agent.join.tokens import JoinedToken
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.outlet import own_calls
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.worker import AgentContext
 from umbel_operator.stopping import until_stopped

@@ -17,6 +17,8 @@ from umbel.common.backoff import Backoff
 from umbel_operator import client_schema, kube, logs
 from umbel_operator.agent import federatedclient, identity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend, BackendError
 from umbel_operator.agent.decider import Decider
 from umbel_operator.agent.federatedclient import FederatedClient
@@ -34,11 +36,9 @@ from umbel_operator.agent.reconcile import (
     plan_stop,
     reconcile,
 )
-from umbel_operator.agent.record import entries
-from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.conditions import Condition, find, merge
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER
 
 RESYNC_SECONDS = 300.0

@@ -13,7 +13,7 @@ from umbel_operator import logs
 from umbel_operator.cli.chart_version import CHART_VERSION
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG_OR_POD
 from umbel_operator.kube import Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.stopping import until_stopped
 
 

@@ -81,7 +81,7 @@ def run_command(
     from umbel_operator.cli import hub_servers_option
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.kube import Kube
-    from umbel_operator.kube.access import AccessError
+    from umbel_operator.kube.kubeconfig import AccessError
 
     settings = HubSettings(
         namespace=namespace,

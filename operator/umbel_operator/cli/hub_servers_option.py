@@ -13,7 +13,7 @@ from pydantic import Field, ValidationError
 
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import Flag, LabelKey, LabelValue, Part, Text
-from umbel.manifest.translate import faults_of
+from umbel.manifest.pydantic_errors import faults_of
 from umbel_operator.hub.settings import ServerSettings
 
 PLACEMENT = ("nodeSelector", "tolerations", "affinity", "priorityClassName")

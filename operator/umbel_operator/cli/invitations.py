@@ -23,13 +23,13 @@ from umbel_operator.kube import (
     CONFIG_MAP,
     FEDERATED_CLIENT,
     LEASE,
-    MERGE,
     ROLE_BINDING,
     SERVICE_ACCOUNT,
     SILO,
     ApiError,
     Kube,
 )
+from umbel_operator.kube.client import MERGE
 
 MANAGER = "umbel-silo-invite"
 TOKEN_BYTES = 16

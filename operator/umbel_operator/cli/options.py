@@ -11,7 +11,7 @@ import click
 
 from umbel.errors import CliError
 from umbel_operator.kube import ApiError, Kube
-from umbel_operator.kube.access import AccessError, default_kubeconfig
+from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
 
 Result = TypeVar("Result")
 

@@ -12,7 +12,7 @@ import aiohttp
 from umbel.common.pinned_keys import NO_KEY
 from umbel.errors import UmbelError
 from umbel.wire.pki import server_name
-from umbel_operator.hub.planning.observed import ServerTerms
+from umbel_operator.hub.observed import ServerTerms
 
 SECONDS = 3.0
 # The fields of /status that a reconcile reads. The others change all the time.

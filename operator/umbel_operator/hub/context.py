@@ -10,7 +10,7 @@ from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.control.executor import PlanExecutor
 from umbel_operator.hub.control.reader import ApiReader
 from umbel_operator.hub.control.turn_queue import TurnQueue
-from umbel_operator.hub.planning import timing
+from umbel_operator.hub.planning import requeue_intervals
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos.client_index import ClientIndex
 from umbel_operator.hub.silos.silo_registry import SiloRegistry
@@ -45,5 +45,5 @@ class HubContext:
         self.admin = Admin(lambda: ca.context(time.time()))
         self.reader = ApiReader(kube)
         self.executor = PlanExecutor(kube, self.admin)
-        self.reconciles = asyncio.Semaphore(timing.RECONCILES_AT_ONCE)
+        self.reconciles = asyncio.Semaphore(requeue_intervals.RECONCILES_AT_ONCE)
         self.polled: set[str] = set()

@@ -12,7 +12,7 @@ from umbel.rounds import reasons as rounds
 from umbel.server.curve import Point, curve_of
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.metrics import (
     FAILURES,
     IN_LINE,

@@ -21,7 +21,7 @@ from umbel_operator.hub.job_metrics import curve_metrics, job_metrics, listed, p
 from umbel_operator.hub.join import address
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.join.service import JoinService
-from umbel_operator.hub.planning.observed import SiloState
+from umbel_operator.hub.observed import SiloState
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.hub.silos.client_index import ClientIndex
 from umbel_operator.hub.silos.silo_registry import SiloRegistry

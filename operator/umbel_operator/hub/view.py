@@ -9,9 +9,9 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel_operator import names
 from umbel_operator.hub.manifests.common import JobIdentity
+from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.admission import JobAdmission
 from umbel_operator.hub.planning.job_stage import JobStage
-from umbel_operator.hub.planning.observed import Object, Observed
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos.participants import SiloStatus
 

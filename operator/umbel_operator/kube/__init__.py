@@ -1,405 +1,65 @@
-"""Calls one API server with plain dicts: get, list, watch, server-side apply, delete.
+"""Calls the Kubernetes API. `client` has the requests and the kinds, and `kubeconfig` reads the credentials."""
 
-It has no models of objects, caches nothing, and repeats only watches and requests to a busy server. `connection` knows
-how the server is reached.
-"""
+from umbel_operator.kube.api_errors import ApiError
+from umbel_operator.kube.client import (
+    CONFIG_MAP,
+    DEPLOYMENT,
+    EARLIER_TLS_ROUTE,
+    EVENT,
+    FEDERATED_CLIENT,
+    FEDERATED_JOB,
+    GATEWAY,
+    KINDS,
+    LEASE,
+    NAMESPACE,
+    NETWORK_POLICY,
+    NODE,
+    POD,
+    PVC,
+    ROLE,
+    ROLE_BINDING,
+    SECRET,
+    SERVICE,
+    SERVICE_ACCOUNT,
+    SILO,
+    STATEFUL_SET,
+    TLS_ROUTE,
+    UMBEL,
+    Kind,
+    Kube,
+    Object,
+    Objects,
+    kind_of,
+)
 
-from __future__ import annotations
-
-import asyncio
-import contextlib
-import email.utils
-import json
-import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from pathlib import Path
-from sys import intern
-from typing import Any, NamedTuple
-
-import aiohttp
-
-from umbel.common.backoff import Backoff
-from umbel.common.files import stamp
-from umbel_operator import logs
-from umbel_operator.kube import access
-from umbel_operator.kube.api_errors import ApiError as ApiError
-from umbel_operator.kube.api_errors import error_of, or_none
-from umbel_operator.kube.connection import JSON, ApiConnection
-
-Object = dict[str, Any]
-Objects = list[Object]  # the method Kube.list hides the builtin name inside the class
-
-UMBEL = "umbel.dev/v1alpha1"
-CALL_SECONDS = 30.0
-CALLS_AT_ONCE = 32  # more calls would only wait at the server and use up their time there
-WATCH_SECONDS = 300  # the server ends a watch after this time, so a connection that died silently lasts no longer
-WATCH_GRACE = 15.0
-PAUSE_SECONDS = (0.5, 30.0)  # the first and the longest pause after a watch has failed
-BUSY_SECONDS = 30.0  # how long a request is repeated while the server answers 429, "too many requests"
-PAGE = 500
-APPLY = "application/apply-patch+yaml"
-MERGE = "application/merge-patch+json"
-METADATA = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"  # "List" is inserted for a list
-
-
-class Kind(NamedTuple):
-    """The names of one kind of object in the API."""
-
-    api_version: str
-    kind: str
-    plural: str
-    namespaced: bool = True
-
-    def path(self, namespace: str | None = None, name: str | None = None) -> str:
-        """``namespace``: None for the whole cluster."""
-        root = "/api/" if "/" not in self.api_version else "/apis/"
-        inside = f"/namespaces/{namespace}" if self.namespaced and namespace else ""
-        return f"{root}{self.api_version}{inside}/{self.plural}" + (f"/{name}" if name else "")
-
-
-FEDERATED_JOB = Kind(UMBEL, "FederatedJob", "federatedjobs")
-FEDERATED_CLIENT = Kind(UMBEL, "FederatedClient", "federatedclients")
-SILO = Kind(UMBEL, "Silo", "silos", namespaced=False)
-NAMESPACE = Kind("v1", "Namespace", "namespaces", namespaced=False)
-POD = Kind("v1", "Pod", "pods")
-SECRET = Kind("v1", "Secret", "secrets")
-CONFIG_MAP = Kind("v1", "ConfigMap", "configmaps")
-SERVICE = Kind("v1", "Service", "services")
-SERVICE_ACCOUNT = Kind("v1", "ServiceAccount", "serviceaccounts")
-PVC = Kind("v1", "PersistentVolumeClaim", "persistentvolumeclaims")
-NODE = Kind("v1", "Node", "nodes", namespaced=False)
-EVENT = Kind("v1", "Event", "events")
-DEPLOYMENT = Kind("apps/v1", "Deployment", "deployments")
-STATEFUL_SET = Kind("apps/v1", "StatefulSet", "statefulsets")
-NETWORK_POLICY = Kind("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies")
-LEASE = Kind("coordination.k8s.io/v1", "Lease", "leases")
-ROLE = Kind("rbac.authorization.k8s.io/v1", "Role", "roles")
-ROLE_BINDING = Kind("rbac.authorization.k8s.io/v1", "RoleBinding", "rolebindings")
-GATEWAY = Kind("gateway.networking.k8s.io/v1", "Gateway", "gateways")
-TLS_ROUTE = Kind("gateway.networking.k8s.io/v1", "TLSRoute", "tlsroutes")
-EARLIER_TLS_ROUTE = TLS_ROUTE._replace(api_version="gateway.networking.k8s.io/v1alpha2")
-
-KINDS = {
-    (kind.api_version, kind.kind): kind
-    for kind in (
-        *(FEDERATED_JOB, FEDERATED_CLIENT, SILO, NAMESPACE, POD, SECRET, CONFIG_MAP, SERVICE, SERVICE_ACCOUNT, PVC),
-        *(NODE, EVENT, DEPLOYMENT, STATEFUL_SET, NETWORK_POLICY, LEASE, ROLE, ROLE_BINDING, GATEWAY),
-        *(TLS_ROUTE, EARLIER_TLS_ROUTE),
-    )
-}
-
-
-def kind_of(obj: Mapping[str, Any]) -> Kind:
-    return KINDS[obj["apiVersion"], obj["kind"]]
-
-
-class Kube:
-    """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`."""
-
-    def __init__(self, read: Callable[[], access.Access], changed: Callable[[], object] = lambda: None) -> None:
-        self._connection = ApiConnection(read, changed)
-        self._slots = asyncio.Semaphore(CALLS_AT_ONCE)
-        self._server_lead: float | None = None  # how far the server's clock is ahead of the monotonic clock
-
-    @classmethod
-    def from_kubeconfig(cls, paths: Path | Sequence[Path], context: str | None = None) -> Kube:
-        """Follows changes of the credentials, but stays with its context and its server, so that work that was begun
-        in one cluster does not go on in another. Raises AccessError if the files are not a kubeconfig."""
-        listed = (paths,) if isinstance(paths, Path) else tuple(paths)
-        used: access.Access | None = None
-
-        def read() -> access.Access:
-            nonlocal used
-            found = access.kubeconfig(listed, used.context if used else context)
-            if used is None or found.server == used.server:
-                used = found
-            else:
-                logs.warning(f"the kubeconfig now leads to {found.server}; this command goes on with {used.server}")
-            return used
-
-        made = cls(read, lambda: tuple(map(stamp, listed)))
-        _ = made.access  # reads the files
-        return made
-
-    @classmethod
-    def in_cluster(cls) -> Kube:
-        """Raises AccessError outside a pod."""
-        made = cls(access.pod_account, lambda: stamp(access.POD_ACCOUNT / "token"))
-        _ = made.access  # reads the account
-        return made
-
-    @classmethod
-    def given_or_in_cluster(cls, kubeconfig: Path | None, context: str | None) -> Kube:
-        """Uses the pod's account if neither is given. A context alone is one of kubectl's. Raises AccessError."""
-        if kubeconfig or context:
-            return cls.from_kubeconfig(kubeconfig or access.default_kubeconfig(), context)
-        return cls.in_cluster()
-
-    @property
-    def access(self) -> access.Access:
-        """Raises AccessError if the credentials cannot be read any more."""
-        return self._connection.access
-
-    def now(self) -> float:
-        """Returns the time by the server's clock, as its last answer told it; before any answer, by this machine's."""
-        return time.time() if self._server_lead is None else time.monotonic() + self._server_lead
-
-    async def close(self) -> None:
-        await self._connection.close()
-
-    # ---- verbs
-
-    async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object | None:
-        """Returns None if there is no such object."""
-        return await or_none(self.request("GET", kind.path(namespace, name)))
-
-    async def list(
-        self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
-    ) -> Objects:
-        accept = METADATA.format("List") if metadata_only else JSON
-        pages = self._pages(kind, namespace, _selectors(selector), accept)
-        return [item async for items, _ in pages for item in items]
-
-    async def labels(self, kind: Kind, name: str, namespace: str | None = None) -> dict[str, str] | None:
-        """Returns the labels of one object, None if it does not exist. Needs only the right to list."""
-        params = {"fieldSelector": f"metadata.name={name}"}
-        page = await self.request("GET", kind.path(namespace), params=params, accept=METADATA.format("List"))
-        return next((dict(item["metadata"].get("labels") or {}) for item in page.get("items") or ()), None)
-
-    async def create(self, obj: Object, *, manager: str = "") -> Object:
-        """Raises ApiError 409 if the object exists."""
-        path = kind_of(obj).path(obj["metadata"].get("namespace"))
-        found = dict(await self.request("POST", path, body=obj, params={"fieldManager": manager} if manager else None))
-        found["metadata"].pop("managedFields", None)
-        return found
-
-    async def apply(self, obj: Object, *, manager: str, force: bool = True) -> Object:
-        """Applies the object on the server and returns it. ``force``: takes over fields that others own; without it,
-        such fields raise ApiError 409. The same error is raised if ``obj`` names a uid and the existing object has
-        another."""
-        return await self._apply(obj, manager, "", force=force)
-
-    async def apply_status(self, obj: Object, *, manager: str) -> Object:
-        """Applies the status. Raises ApiError 404 if the object does not exist."""
-        return await self._apply(obj, manager, "/status")
-
-    async def patch(self, kind: Kind, name: str, namespace: str | None, body: Object) -> Object | None:
-        """Applies a merge patch. Returns None if there is no such object."""
-        path = kind.path(namespace, name)
-        return await or_none(self.request("PATCH", path, body=body, content_type=MERGE))
-
-    async def delete(
-        self,
-        kind: Kind,
-        name: str,
-        namespace: str | None = None,
-        *,
-        uid: str | None = None,
-        grace_seconds: int | None = None,
-    ) -> bool:
-        """Deletes the object, and its dependents in the background. ``uid``: deletes only the object with this uid.
-        Returns False if it did not exist."""
-        body: Object = {"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"}
-        if uid:
-            body["preconditions"] = {"uid": uid}
-        if grace_seconds is not None:
-            body["gracePeriodSeconds"] = grace_seconds
-        try:
-            await self.request("DELETE", kind.path(namespace, name), body=body)
-        except ApiError as error:
-            if error.status == 404 or (uid and error.status == 409):
-                return False
-            raise
-        return True
-
-    async def watch(
-        self,
-        kind: Kind,
-        namespace: str | None = None,
-        *,
-        selector: str = "",
-        name: str = "",
-        metadata_only: bool = False,
-    ) -> AsyncIterator[tuple[str, Object]]:
-        """Yields forever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
-        everything is listed again, and objects that are missing are yielded as DELETED. ``metadata_only``: the server
-        sends only the metadata. ``name``: only objects of this name, for which the rights to that name suffice. A
-        refusal is logged once, until the server answers again."""
-        chosen = _selectors(selector, name)
-        known: dict[tuple[str, str], Object] = {}
-        accept, accept_list = (METADATA.format(""), METADATA.format("List")) if metadata_only else (JSON, JSON)
-        pauses = Backoff(*PAUSE_SECONDS)
-        refused = 0
-        while True:
-            since = time.monotonic()
-            try:
-                found: set[tuple[str, str]] = set()
-                version = ""
-                async for items, newest in self._pages(kind, namespace, chosen, accept_list):
-                    version = newest
-                    for item in items:
-                        found.add(_key(item))
-                        known[_key(item)] = {"metadata": _identity(item), "kind": kind.kind}
-                        yield "LISTED", item
-                for key in known.keys() - found:
-                    yield "DELETED", known.pop(key)
-                yield "SYNCED", {}
-                while True:
-                    async for change, item in self._changes(kind, namespace, chosen, version, accept):
-                        pauses.reset()  # an answered list does not mean that the watch works
-                        refused = 0
-                        version = item["metadata"]["resourceVersion"]
-                        if change == "BOOKMARK":
-                            continue
-                        if change == "DELETED":
-                            known.pop(_key(item), None)
-                        else:
-                            known[_key(item)] = {"metadata": _identity(item), "kind": kind.kind}
-                        yield change, item
-                    await asyncio.sleep(pauses.after(time.monotonic() - since))
-                    since = time.monotonic()
-            except (ApiError, access.AccessError) as error:
-                status = getattr(error, "status", 0)
-                if status in (401, 403, 404) and status != refused:
-                    refused = status
-                    logs.warning("the API server refuses a watch", kind=kind.kind, error=str(error))
-                await asyncio.sleep(pauses.after(time.monotonic() - since, getattr(error, "retry_after", None) or 0.0))
-
-    async def request(
-        self,
-        method: str,
-        path: str,
-        *,
-        body: Any = None,
-        params: Mapping[str, str] | None = None,
-        content_type: str = JSON,
-        accept: str = JSON,
-    ) -> Any:
-        """Returns the parsed answer. Repeats the request while the server is too busy. Raises ApiError."""
-        pauses = Backoff()
-        waited = 0.0
-        while True:
-            try:
-                return await self._request(method, path, body, params, content_type, accept)
-            except ApiError as error:
-                pause = pauses.after(0.0, error.retry_after or 0.0)
-                waited += pause
-                if error.status != 429 or waited > BUSY_SECONDS:
-                    raise
-            await asyncio.sleep(pause)
-
-    async def _request(
-        self,
-        method: str,
-        path: str,
-        body: Any,
-        params: Mapping[str, str] | None,
-        content_type: str,
-        accept: str,
-    ) -> Any:
-        within = aiohttp.ClientTimeout(total=CALL_SECONDS)
-        for attempt in (1, 2):
-            try:
-                async with (
-                    self._slots,
-                    self._connection.call(
-                        method, path, params, within=within, body=body, content_type=content_type, accept=accept
-                    ) as response,
-                ):
-                    self._read_clock(response.headers.get("Date"))
-                    text = await response.text()
-            except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
-            if response.status == 401 and attempt == 1:
-                self._connection.forget()
-                continue
-            if response.status >= 400:
-                raise error_of(response, text)
-            return json.loads(text)
-
-    def command(self, pod: str, container: str, namespace: str, words: Sequence[str]) -> Any:
-        """Runs a command in a container. Returns a context manager for the websocket with its output."""
-        params = [("container", container), ("stdout", "true"), ("stderr", "true")]
-        params += [("command", word) for word in words]
-        return self._connection.command(f"{POD.path(namespace, pod)}/exec", params)
-
-    # ---- pieces
-
-    def _read_clock(self, date: str | None) -> None:
-        with contextlib.suppress(ValueError):
-            self._server_lead = email.utils.parsedate_to_datetime(date or "").timestamp() - time.monotonic()
-
-    async def _apply(self, obj: Object, manager: str, subresource: str, *, force: bool = True) -> Object:
-        metadata = obj["metadata"]
-        path = kind_of(obj).path(metadata.get("namespace"), metadata["name"]) + subresource
-        params = {"fieldManager": manager, "force": str(force).lower()}
-        found = dict(await self.request("PATCH", path, body=obj, params=params, content_type=APPLY))
-        found["metadata"].pop("managedFields", None)  # about half of the object, and not used
-        return found
-
-    async def _pages(
-        self, kind: Kind, namespace: str | None, chosen: Mapping[str, str], accept: str = JSON
-    ) -> AsyncIterator[tuple[Objects, str]]:
-        """Yields each page with the version from which a watch continues. The last page's version is that of the whole
-        list."""
-        params = {"limit": str(PAGE), **chosen}
-        while True:
-            page = await self.request("GET", kind.path(namespace), params=params, accept=accept)
-            items = [{**item, "apiVersion": kind.api_version, "kind": kind.kind} for item in page.get("items") or []]
-            following = page["metadata"].get("continue")
-            yield items, page["metadata"].get("resourceVersion", "")
-            if not following:
-                return
-            params["continue"] = following
-
-    async def _changes(
-        self, kind: Kind, namespace: str | None, chosen: Mapping[str, str], version: str, accept: str
-    ) -> AsyncIterator[tuple[str, Object]]:
-        """Makes one watch request. Raises ApiError, with status 410 if ``version`` is too old."""
-        params = {"watch": "true", "resourceVersion": version, "allowWatchBookmarks": "true"}
-        params |= {"timeoutSeconds": str(WATCH_SECONDS), **chosen}
-        within = aiohttp.ClientTimeout(total=WATCH_SECONDS + WATCH_GRACE, sock_connect=CALL_SECONDS)
-        try:
-            async with self._connection.call(
-                "GET", kind.path(namespace), params, within=within, accept=accept
-            ) as response:
-                if response.status == 401:
-                    self._connection.forget()
-                if response.status >= 400:
-                    raise error_of(response, await response.text())
-                async for line in _lines(response):
-                    event = json.loads(line)
-                    if event["type"] == "ERROR":
-                        status = event["object"]
-                        raise ApiError(status.get("code", 500), status.get("reason", ""), status.get("message", ""))
-                    yield event["type"], event["object"]
-        except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
-
-
-def _selectors(labels: str, name: str = "") -> dict[str, str]:
-    by_name = {"fieldSelector": f"metadata.name={name}"} if name else {}
-    return {"labelSelector": labels, **by_name} if labels else by_name
-
-
-async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    """Yields lines of any length, because an object may be longer than aiohttp's limit for a line."""
-    rest = b""
-    async for block in response.content.iter_any():
-        *whole, rest = (rest + block).split(b"\n")
-        for line in whole:
-            if line:
-                yield line
-
-
-def _key(obj: Object) -> tuple[str, str]:
-    return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
-
-
-def _identity(obj: Object) -> Object:
-    """Returns the metadata that is kept to report the object if it disappears in a gap."""
-    kept = {key: obj["metadata"][key] for key in ("name", "namespace", "uid", "labels") if key in obj["metadata"]}
-    labels = kept.get("labels")
-    if labels:  # interned, because thousands of objects share them
-        kept["labels"] = {intern(name): intern(value) for name, value in labels.items()}
-    return kept
+__all__ = [
+    "CONFIG_MAP",
+    "DEPLOYMENT",
+    "EARLIER_TLS_ROUTE",
+    "EVENT",
+    "FEDERATED_CLIENT",
+    "FEDERATED_JOB",
+    "GATEWAY",
+    "KINDS",
+    "LEASE",
+    "NAMESPACE",
+    "NETWORK_POLICY",
+    "NODE",
+    "POD",
+    "PVC",
+    "ROLE",
+    "ROLE_BINDING",
+    "SECRET",
+    "SERVICE",
+    "SERVICE_ACCOUNT",
+    "SILO",
+    "STATEFUL_SET",
+    "TLS_ROUTE",
+    "UMBEL",
+    "ApiError",
+    "Kind",
+    "Kube",
+    "Object",
+    "Objects",
+    "kind_of",
+]

@@ -1,4 +1,4 @@
-"""Sends requests to one API server, with the proxy, CAs and names that `access` says.
+"""Sends requests to one API server, with the proxy, CAs and names that `kubeconfig` has read.
 
 The `kubernetes` package makes the TLS context, the connections and the requests. Its clients keep the credentials that
 they were made with, so `ApiConnection` replaces a client whose credentials have changed.
@@ -17,7 +17,7 @@ import aiohttp
 
 from umbel.common.imports import without_collection
 from umbel.wire.http.proxy_errors import without_password
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 from umbel_operator.tunnel.dial import with_hop
 
 if TYPE_CHECKING:  # its import takes half a second, so it waits for the first request

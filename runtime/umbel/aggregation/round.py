@@ -64,7 +64,7 @@ class AdmittedUpdate:
 
 
 class SumNoise(Protocol):
-    """The protection of whole members by differential privacy; see `umbel.aggregation.member_noise`."""
+    """The protection of whole members by differential privacy; see `umbel.aggregation.member_dp`."""
 
     @property
     def clip(self) -> float:

@@ -23,7 +23,7 @@ from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
-from umbel.client.session import NotApproved, RefusedError
+from umbel.client.reconnect_loop import NotApproved, RefusedError
 from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode

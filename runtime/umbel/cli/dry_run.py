@@ -10,8 +10,8 @@ import yaml
 
 from umbel.job import FederatedJob
 from umbel.manifest.checks.risks import risks
-from umbel.manifest.notation import scalar
 from umbel.manifest.read import document
+from umbel.manifest.yaml_io import scalar
 from umbel.runner.planning.estimate import estimate, model_size
 from umbel.runner.planning.inferences import inferences
 from umbel.runner.planning.noise_plan import noise_plan

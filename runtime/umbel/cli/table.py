@@ -13,7 +13,7 @@ import yaml
 from umbel.cli.options import Manifest
 from umbel.errors import CliError
 from umbel.job import load, resolve
-from umbel.manifest.notation import Loader
+from umbel.manifest.yaml_io import Loader
 from umbel.tables.errors import TableError
 from umbel.tables.settings import LocalValues, TableSettings
 

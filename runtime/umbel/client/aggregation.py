@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from umbel.client.link import Link
+    from umbel.client.current_session import Link
     from umbel.client.running_task import Reply, RunningTask
     from umbel.client.transfer import Transfer
     from umbel.core.questions.answering import Answer

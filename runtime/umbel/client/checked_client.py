@@ -25,7 +25,7 @@ from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.common.failure import CODE, DATA, Failure
 from umbel.common.script_command import ScriptCommand
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.core.caller import Unfinished, UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
@@ -146,7 +146,7 @@ class CheckedClient(UserCodeCaller):
             raise AppError(f"`num_examples` returned {number!r}; it must be an integer, 1 or more")
         if self.job.noise is not None and counted != self._checked_for:
             self._checked_for = counted
-            check = partial(silo_privacy.check, self._app, self.job.noise, self.context("", {}))
+            check = partial(example_dp.check, self._app, self.job.noise, self.context("", {}))
             log.info("%s", _or_app_error("train", check))
         return counted
 

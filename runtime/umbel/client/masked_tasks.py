@@ -1,4 +1,4 @@
-"""Connects a silo's tasks and its session to `umbel.masking`, and gives that its files and its clock."""
+"""Connects a silo's tasks and its session to `umbel.secure_aggregation`, and gives that its files and its clock."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 
 from umbel.aggregation import checks
-from umbel.aggregation.words import Words
+from umbel.aggregation.fixed_point import Words
 from umbel.client import explanations, notices, privacy_file
-from umbel.client.link import Link
+from umbel.client.current_session import Link
 from umbel.client.notices import Notices
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
@@ -25,13 +25,13 @@ from umbel.common import files
 from umbel.common.continuing import EarlierJob
 from umbel.core.questions.answering import Answer
 from umbel.errors import CliError, UmbelError
-from umbel.masking import answers, training
-from umbel.masking.identity import Identity, Objection
-from umbel.masking.journal import UnmaskingJournal
-from umbel.masking.scaling import MISMATCH, ScalingRule
-from umbel.masking.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
-from umbel.masking.update_words import UnfitUpdate
 from umbel.privacy.terms import CARRIES, CENSUS, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
+from umbel.secure_aggregation import answers, training
+from umbel.secure_aggregation.identity import Identity, Objection
+from umbel.secure_aggregation.journal import UnmaskingJournal
+from umbel.secure_aggregation.scaling import MISMATCH, ScalingRule
+from umbel.secure_aggregation.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
+from umbel.secure_aggregation.update_words import UnfitUpdate
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError

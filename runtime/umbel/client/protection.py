@@ -13,8 +13,8 @@ from pathlib import Path
 from umbel.aggregation.release import Reducer
 from umbel.client import messages, notices, privacy_file, sent_rounds
 from umbel.client.aggregation import PlainAggregation, SiloAggregation
+from umbel.client.current_session import Link
 from umbel.client.explanations import too_few_for_results
-from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.common.failure import DATA, Failure

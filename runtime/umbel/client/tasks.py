@@ -17,8 +17,8 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 from umbel.client import explanations, notices
+from umbel.client.current_session import CurrentLink, Link
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import declare
 from umbel.client.protection import Protection
 from umbel.client.running_task import RunningTask

@@ -10,12 +10,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from umbel.aggregation.query import BUFFER_VALUES
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.client import own_metrics, preflight
+from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
-from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.protection import Protection
-from umbel.client.session import Member, NotApproved, RefusedError, Timing
+from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
 from umbel.sdk.data_names import COLUMNS

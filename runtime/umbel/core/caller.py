@@ -23,8 +23,7 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import put_vector, vector_of
-from umbel.core import proximal_notice, silo_state
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp, proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.working_copy import WorkingCopy, kept_arrays
@@ -167,7 +166,7 @@ class UserCodeCaller(ABC):
         silo = batch.silos[place]
         state = batch.state(place)
         if context._dp_sgd is not None and context._dp_sgd.noise_multiplier is None:
-            raise Unsuitable(silo_privacy.NOT_ENSURED)
+            raise Unsuitable(example_dp.NOT_ENSURED)
         metrics = {} if self.job.noise else self.measured(silo, "fit", update.metrics)
         private = silo_state.private(state) if state else state
         kept = self._copy.take(update, private)
@@ -253,10 +252,10 @@ class UserCodeCaller(ABC):
         metrics = self.measured(batch.silos[place], "evaluate", found.metrics)
         if self.job.noise is not None and not batch.central:
             measured = metrics
-            metrics = silo_privacy.noised(
+            metrics = example_dp.noised(
                 self.job.noise, self.job.ranges, examples, metrics, batch.round, batch.silos[place]
             )
-            for name in silo_privacy.withheld(measured, metrics):
+            for name in example_dp.withheld(measured, metrics):
                 self.remark(batch.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
         return Measurement(examples, metrics, columns=progress.columns)
 
@@ -280,7 +279,7 @@ class UserCodeCaller(ABC):
             fields["_weight"] = self.job.weights.get(batch.silos[place], self.job.weight)
             fields["_single_updates"] = self.job.single_updates
         if self.job.noise is not None and not batch.central:
-            fields["_dp_sgd"] = silo_privacy.dp_sgd(self.job.noise, self.job.ranges)
+            fields["_dp_sgd"] = example_dp.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
         return parameters, self.context(batch.silos[place], fields)
 

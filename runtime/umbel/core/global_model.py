@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation import checks
 from umbel.aggregation.accumulator import Accumulator
-from umbel.aggregation.member_noise import sum_noise
+from umbel.aggregation.member_dp import sum_noise
 from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
 from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
@@ -64,7 +64,7 @@ class GlobalModel:
 
     ``broadcast``: what silos get. ``model``: its part with the layout ``down``. Both change in place. ``arrays``: what
     `arrays` has returned in an earlier process. ``simulated``: the noise follows the seed. ``may_refine``: see
-    `RoundAggregation`. Servers and simulations create it by `umbel.masking.server_side.aggregation_of`.
+    `RoundAggregation`. Servers and simulations create it by `umbel.secure_aggregation.server_side.aggregation_of`.
 
     One thread at a time may change it. Raises StrategyError.
     """

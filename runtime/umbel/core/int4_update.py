@@ -14,9 +14,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.core.residual import GRADIENTS, WEIGHTS, largest_sent
 from umbel.core.silo_state import RESIDUAL
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch, TrainedBatch, row
+from umbel.core.topk_error_feedback import GRADIENTS, WEIGHTS, largest_sent
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import Layout

@@ -69,7 +69,7 @@ class Participant:
         return trained if self._int4 is None else self._int4.encode(batch, trained)
 
     def _by_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
-        from umbel.core.silo_half import SiloHalf
+        from umbel.core.client_algorithm import SiloHalf
 
         query = self._job.query
         replies = query.reply.rows(len(batch.silos)) if self._reply is None else self._reply[np.newaxis]
@@ -88,7 +88,7 @@ class Participant:
         """Returns the work with the models that the clients use: personal ones, or the global one."""
         if self._algorithm is None:
             return batch
-        from umbel.core.silo_half import SiloHalf
+        from umbel.core.client_algorithm import SiloHalf
 
         return replace(batch, model=SiloHalf(self._algorithm, self.caller, self._difference, batch).own_models())
 

@@ -3,7 +3,7 @@ cannot know."""
 
 from __future__ import annotations
 
-from umbel.aggregation.member_noise import unnoised
+from umbel.aggregation.member_dp import unnoised
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.strategy import Strategy, StrategyError
 from umbel.algorithms import BUILT_IN

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from umbel.aggregation.departures import RESCALE_CAP, SITE_WEIGHT
-from umbel.aggregation.member_noise import floors_of, releaser_of
+from umbel.aggregation.member_dp import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
 from umbel.aggregation.round import RoundResult
 from umbel.core.best import better

@@ -5,7 +5,7 @@ from __future__ import annotations
 import yaml
 
 from umbel.errors import CliError
-from umbel.manifest.notation import Loader
+from umbel.manifest.yaml_io import Loader
 
 
 def with_image(text: str, image: str) -> str:

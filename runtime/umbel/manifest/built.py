@@ -8,11 +8,11 @@ from typing import Any
 import yaml
 
 from umbel.manifest.errors import Fault, JobError
+from umbel.manifest.fields.job import API_VERSION, KIND, FederatedJob
 from umbel.manifest.fields.rounds import MAX_SILOS
-from umbel.manifest.fields.whole import API_VERSION, KIND, FederatedJob
-from umbel.manifest.notation import Dumper
 from umbel.manifest.read import parse
 from umbel.manifest.resolve import resolve
+from umbel.manifest.yaml_io import Dumper
 
 USUAL_SILOS = 3  # as many as the default of spec.privacy.minCohort needs
 

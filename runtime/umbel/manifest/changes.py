@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from umbel.manifest.errors import path_of
+from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import Rounds
 from umbel.manifest.fields.scalars import Part
-from umbel.manifest.fields.whole import FederatedJob, Spec
 from umbel.manifest.merging import DATA_KEY, PREPARED
 from umbel.manifest.strategies import DEFAULTS_RELEASE
 

@@ -8,8 +8,8 @@ from typing import Any
 import yaml
 
 from umbel.manifest.errors import Fault, JobError
-from umbel.manifest.notation import Loader
 from umbel.manifest.text import not_text, read_text
+from umbel.manifest.yaml_io import Loader
 
 MAX_BYTES = 1 << 20  # about the largest object that Kubernetes stores
 

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from umbel.manifest.fields.app import STOCK_APP, App, Model
+from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.kubernetes import Silo
 from umbel.manifest.fields.prepare import Prepare
-from umbel.manifest.fields.whole import FederatedJob, Spec
 from umbel.manifest.merging import DATA_KEY, PREPARATION_KEY, PREPARED
 
 MAX_BYTES = 128 * 1024  # of the result, and of the candidates, as JSON: both travel in one message to each silo

@@ -13,10 +13,10 @@ from pydantic import ValidationError
 
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
-from umbel.manifest.fields.whole import FederatedJob
-from umbel.manifest.notation import Dumper
+from umbel.manifest.fields.job import FederatedJob
+from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.stored import changed_arguments, codes_with_leading_zeros
-from umbel.manifest.translate import faults_of
+from umbel.manifest.yaml_io import Dumper
 
 MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
 

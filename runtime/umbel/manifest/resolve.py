@@ -8,8 +8,8 @@ from umbel.manifest import strategies
 from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.protection import MEMBER
 from umbel.manifest.errors import JobError
+from umbel.manifest.fields.job import Defaults, FederatedJob, Spec, Strategy
 from umbel.manifest.fields.rounds import Rounds
-from umbel.manifest.fields.whole import Defaults, FederatedJob, Spec, Strategy
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 

@@ -19,7 +19,7 @@ import yaml
 
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, path_of
-from umbel.manifest.notation import MERGE, Loader, UniqueKeyLoader, scalar
+from umbel.manifest.yaml_io import MERGE, Loader, UniqueKeyLoader, scalar
 
 Location = tuple[str | int, ...]
 

@@ -3,13 +3,13 @@
 Keeping the data in a silo does not keep it secret: a model or a metric can reveal what it was computed from.
 Differential privacy bounds what one unit can change, and adds noise in proportion to that bound. The unit is an
 example, a person, or a whole member. This package has the accounting and the noise. The server applies them in
-`umbel.aggregation.member_noise`, and a silo in `umbel.core.silo_noise`.
+`umbel.aggregation.member_dp`, and a silo in `umbel.core.example_dp`.
 
 The promise is that everything a job releases, together, stays within the job's epsilon and delta. Every attempt is
 charged before it begins, also one that fails. A value that cannot be bounded is not released.
 
 - `terms` has the settings as a silo has approved them, and `noise` derives the size of the noise from them.
-- `budget` is the Rényi accountant. `tight` and `loss_distribution` are the PLD accountant.
+- `rdp_accountant` is the Rényi accountant. `pld_accountant` and `loss_distribution` are the PLD accountant.
 - `attempts` counts a silo's attempts on its disk.
 - `dp_sgd` has the limits of one private training. `umbel.frameworks.torch.dp_sgd` carries it out, beside the torch
   adapter that it extends.

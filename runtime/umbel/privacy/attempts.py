@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from umbel.common import files
-from umbel.privacy.budget import BudgetPlan
+from umbel.privacy.rdp_accountant import BudgetPlan
 
 FILE = "budget.json"
 

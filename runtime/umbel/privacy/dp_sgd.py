@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from umbel.privacy.budget import Allowance
+from umbel.privacy.rdp_accountant import Allowance
 
 
 @dataclass(slots=True)

@@ -5,8 +5,8 @@ Losses of successive steps add up, so their distributions are convolved (Koskela
 distribution is put on a grid by splitting each interval's mass between its two ends (Doroshenko et al. 2022, arXiv
 2207.04380). That split, and the cut at the ends of the grid, can only raise δ.
 
-No library does this here. `tight` compares two schedules at every ε, and Opacus's PRV accountant offers only one ε at a
-time. Google's dp-accounting (0.6) would hold every silo's image to attrs below 24. Tests check against both.
+No library does this here. `pld_accountant` compares two schedules at every ε, and Opacus's PRV accountant offers only
+one ε at a time. Google's dp-accounting (0.6) would hold every silo's image to attrs below 24. Tests check against both.
 """
 
 from __future__ import annotations

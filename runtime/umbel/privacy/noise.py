@@ -1,6 +1,6 @@
 """The Gaussian noise of a job with differential privacy, from its budget.
 
-The server adds it in `umbel.aggregation.member_noise`, and a silo in `umbel.core.silo_noise`.
+The server adds it in `umbel.aggregation.member_dp`, and a silo in `umbel.core.example_dp`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.privacy import counts
-from umbel.privacy.budget import Allowance
+from umbel.privacy.rdp_accountant import Allowance
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
 NOISE = "spec.privacy.differentialPrivacy"  # the field, for messages
@@ -52,7 +52,7 @@ class Noise:
         accounting. It takes the place of the first limit of `training`."""
         if not isinstance(self.terms, TightNoiseTerms):
             return None
-        from umbel.privacy.tight import tight_multiplier  # other jobs start faster without it
+        from umbel.privacy.pld_accountant import tight_multiplier  # other jobs start faster without it
 
         return partial(tight_multiplier, self.terms, self.state)
 

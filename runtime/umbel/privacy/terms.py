@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.manifest.merging import PREPARATION_KEY, merge
 from umbel.privacy import counts
-from umbel.privacy.budget import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
+from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
 
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
@@ -25,8 +25,9 @@ if TYPE_CHECKING:
 SECURE_AGGREGATION = "secure-aggregation"
 EXAMPLE_PRIVACY = "example-privacy"
 CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
-CENSUS = "metric-census"  # in Hello; see `umbel.masking.census`
-NO_SCALING = "scaling:none"  # in the Hello of a client that only asks which job this is; see `umbel.masking.scaling`
+CENSUS = "metric-census"  # in Hello; see `umbel.secure_aggregation.census`
+# In the Hello of a client that only asks which job this is; see `umbel.secure_aggregation.scaling`
+NO_SCALING = "scaling:none"
 ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
 BY_SILO = "results-by-silo"  # in Hello: the silo consents to them; in Welcome: the server publishes them
 OLD_ENCODING = (

@@ -8,11 +8,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
+from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare
 from umbel.client.protection import Protection
-from umbel.client.session import Member, NotApproved, RefusedError
+from umbel.client.reconnect_loop import Member, NotApproved, RefusedError
 from umbel.core.questions.answering import QUESTIONS
 from umbel.privacy.terms import BY_SILO, SECURE_AGGREGATION, PrivacyFile
 from umbel.programs.answering_code import AnsweringCode

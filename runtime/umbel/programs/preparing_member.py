@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
+from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.link import Link
 from umbel.client.messages import TRAINING_FEATURES
 from umbel.client.protection import Protection
 from umbel.client.usercode.requests import ClientSetup

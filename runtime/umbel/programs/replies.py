@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.client.aggregation import PlainAggregation, SiloAggregation
-from umbel.client.link import Link
+from umbel.client.current_session import Link
 from umbel.common.backoff import Backoff
 from umbel.common.shielding import shielded
 from umbel.core.questions.answering import MAX_PAYLOAD, Answer

@@ -24,7 +24,7 @@ from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.events import UpdateArrived
 
 if TYPE_CHECKING:  # a silo that masks imports this module, and has no use for pydantic
-    from umbel.rounds.terms import RoundSettings
+    from umbel.rounds.settings import RoundSettings
 
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
 BUDGET_SPENT = "DECLINE_BUDGET_SPENT"

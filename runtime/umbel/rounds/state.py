@@ -13,7 +13,7 @@ from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.events import PreflightChanged, StartingChanged
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.terms import RoundSettings
+from umbel.rounds.settings import RoundSettings
 
 STARTING_SECONDS = 600.0  # how long members that are starting are waited for, once the members are known
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
-from umbel.manifest.notation import scalar
 from umbel.manifest.preparation import KEPT
+from umbel.manifest.yaml_io import scalar
 from umbel.report import page as report_page
 from umbel.report import records
 from umbel.report.energy.settings import read

@@ -13,11 +13,11 @@ from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
 from umbel.job import FederatedJob
-from umbel.masking.server_side import aggregation_of
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
 from umbel.rounds.view import View
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.handlers.preflights import Preflights
 from umbel.server.handlers.return_schedule import ReturnSchedule

@@ -20,11 +20,11 @@ from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.core.spooled_model import SpooledModel
 from umbel.job import FederatedJob
-from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.members.pool import PoolMembership
 from umbel.sdk.data_names import file_metadata
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server.control import OperatorControl
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers import handover

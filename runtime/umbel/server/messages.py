@@ -11,10 +11,10 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
-from umbel.masking import scaling
-from umbel.masking.server_side import aggregation_of
 from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
 from umbel.rounds import actions as do
+from umbel.secure_aggregation import scaling
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import Layout

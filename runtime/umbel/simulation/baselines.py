@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from umbel.aggregation.member_noise import releaser_of
+from umbel.aggregation.member_dp import releaser_of
 from umbel.aggregation.release import Reducer
 from umbel.core.best import better
 from umbel.core.round_record import RoundRecord

@@ -10,12 +10,12 @@ from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
-from umbel.masking.server_side import aggregation_of
 from umbel.sdk.api import Client, Unsupported
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import initial_model
 from umbel.simulation import scripts
 from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
@@ -109,7 +109,7 @@ def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
     one = OneByOne(app, plan, job)
     name = plan.name(0)
     try:
-        silo_privacy.check(one.client(name), job.noise, one.context(name, {}))
+        example_dp.check(one.client(name), job.noise, one.context(name, {}))
     except Unsupported as error:
         raise ClientError(str(error)) from error
     except Exception:

@@ -11,7 +11,7 @@ from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch
 from umbel.job import FederatedJob
-from umbel.masking.server_side import aggregation_of
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 

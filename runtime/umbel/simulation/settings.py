@@ -22,12 +22,12 @@ from umbel.manifest import strategies
 from umbel.manifest.checks import compatibility, consistency
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.config import Settings as Config
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.fields.scalars import tidy
-from umbel.manifest.fields.whole import Spec
+from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import strategy_parameters, usual_quorum
 from umbel.manifest.traits import Trait
-from umbel.manifest.translate import faults_of
 from umbel.sdk.context import Dataset
 from umbel.simulation.fields import MAX_COHORT, Device, SimulationSettings
 from umbel.simulation.population.trace import Trace, TraceError

@@ -15,7 +15,7 @@ from umbel.core.global_model import master_dtype
 from umbel.job import FederatedJob
 from umbel.manifest.fields.kubernetes import Resources
 from umbel.manifest.fields.quantity import parse
-from umbel.masking.update_words import length_of
+from umbel.secure_aggregation.update_words import length_of
 from umbel.sizing import buffers
 from umbel.sizing.need import MIB, Need
 from umbel.sizing.silo import SiloNeeds, silo_needs

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 from umbel.errors import UmbelError
 from umbel.manifest.checks.analysis import faults
 from umbel.manifest.fields.analysis import Analysis
-from umbel.manifest.translate import faults_of
+from umbel.manifest.pydantic_errors import faults_of
 from umbel.sdk.context import Context
 from umbel.sdk.questions import QuestionContext
 from umbel.tables.columns import DeclaredColumn

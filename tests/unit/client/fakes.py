@@ -13,7 +13,7 @@ import xxhash
 
 from umbel import Client, Evaluation, Update, buffer
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.session import Timing
+from umbel.client.reconnect_loop import Timing
 from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import Process, Start

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from needs import linux_only
 
-from umbel.client.ranks import meeting
+from umbel.client.ranks import rendezvous
 
 
 @linux_only
@@ -22,12 +22,12 @@ async def test_every_address_of_the_host_has_the_same_port(monkeypatch: pytest.M
 
     async def welcome(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"rank 0")
-        await meeting.close(writer)
+        await rendezvous.close(writer)
 
     monkeypatch.setattr(socket, "getaddrinfo", both)
-    async with await meeting.listen(welcome, "node", None) as server:
+    async with await rendezvous.listen(welcome, "node", None) as server:
         (port,) = {listening.getsockname()[1] for listening in server.sockets}
         for host in hosts:
             reader, writer = await asyncio.open_connection(host, port)
             assert await reader.read() == b"rank 0"
-            await meeting.close(writer)
+            await rendezvous.close(writer)

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from umbel import Client, Context, Evaluation, Update
 from umbel.client.ranks import leader as leading
-from umbel.client.ranks import meeting
+from umbel.client.ranks import rendezvous
 from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import Leader, RankLost
 from umbel.client.ranks.place import ALONE, Place, place
@@ -188,7 +188,7 @@ async def test_several_calls_one_after_the_other(tmp_path: Path) -> None:
         app.at_step = lambda rank, step: made.stop() if step == 3 else None
         assert isinstance(await made.perform(), pb.UpdateHeader)
         assert len(set(app.steps.values())) == 1
-        assert not meeting.address_file(tmp_path, Place(0, 2, 0, "7.0.0")).exists()
+        assert not rendezvous.address_file(tmp_path, Place(0, 2, 0, "7.0.0")).exists()
 
 
 async def test_private_parameters_reach_every_rank(tmp_path: Path) -> None:
@@ -310,7 +310,7 @@ async def test_the_loss_of_the_first_rank_ends_the_others(tmp_path: Path) -> Non
 
 async def test_a_process_with_another_key_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It belongs to another silo of the federation and can read the address, but lacks the key."""
-    monkeypatch.setattr(meeting, "MEETING_SECONDS", 2.0)
+    monkeypatch.setattr(rendezvous, "MEETING_SECONDS", 2.0)
     shown, other = credentials(tmp_path), credentials(tmp_path, "b")
     stranger = asyncio.create_task(follow(setup(tmp_path, "b"), Place(1, 2, 1, "7.0.0"), other))
     with pytest.raises(RankLost, match="not all of the 2 ranks connected"):
@@ -320,8 +320,8 @@ async def test_a_process_with_another_key_is_refused(tmp_path: Path, monkeypatch
 
 async def test_a_rank_of_an_earlier_attempt_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its node was lost and has come back. It finds the address of the next attempt."""
-    monkeypatch.setattr(meeting, "MEETING_SECONDS", 2.0)
-    monkeypatch.setattr(meeting, "address_file", lambda state, place: state / "ranks-any.json")
+    monkeypatch.setattr(rendezvous, "MEETING_SECONDS", 2.0)
+    monkeypatch.setattr(rendezvous, "address_file", lambda state, place: state / "ranks-any.json")
     shown = credentials(tmp_path)
     old = asyncio.create_task(follow(setup(tmp_path), Place(1, 2, 1, "6.0.0"), shown))
     with pytest.raises(RankLost):

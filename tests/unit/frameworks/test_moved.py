@@ -24,8 +24,8 @@ def test_an_earlier_path_does_not_hide_the_folder_of_a_framework() -> None:
 
 
 def test_the_operator_keeps_its_paths_too() -> None:
-    earlier = importlib.import_module("umbel_operator.agent.audit")
-    assert earlier is importlib.import_module("umbel_operator.agent.record.log")
+    earlier = importlib.import_module("umbel_operator.agent.record.log")
+    assert earlier is importlib.import_module("umbel_operator.agent.audit.log")
 
 
 def test_stored_state_that_names_an_earlier_module_opens() -> None:

@@ -15,8 +15,8 @@ from safetensors.numpy import save_file
 from torch.utils.data import DataLoader, random_split
 
 import umbel
-from umbel.privacy.budget import Allowance
 from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.api import Unsupported
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.pooled import Pooled

@@ -11,7 +11,7 @@ from aiohttp import web
 from unit.operator.api_fake import Clock
 
 from umbel_operator import kube
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 
 TRIES = 12
 BOOKMARK = {"type": "BOOKMARK", "object": {"kind": "Silo", "metadata": {"resourceVersion": "8"}}}
@@ -72,8 +72,8 @@ async def pauses_of(monkeypatch: pytest.MonkeyPatch, watches: Callable[[Waits, i
         return watches(clock, next(asked))
 
     async with serving(answer) as api:
-        monkeypatch.setattr(kube, "asyncio", clock)
-        monkeypatch.setattr(kube, "time", clock)
+        monkeypatch.setattr(kube.client, "asyncio", clock)
+        monkeypatch.setattr(kube.client, "time", clock)
         with pytest.raises(Enough):
             async for _ in api.watch(kube.SILO):
                 pass

@@ -10,8 +10,8 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel.client.initial import make
-from umbel.privacy.budget import Allowance
 from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.seeding import seed_globals
 from umbel.sdk.steps import Progress
 

@@ -13,15 +13,15 @@ import yaml
 from sklearn.metrics import roc_auc_score
 
 import umbel
-from umbel.aggregation.member_noise import NoisedReleaser
+from umbel.aggregation.member_dp import NoisedReleaser
 from umbel.aggregation.release import Floors
 from umbel.client.protection import Protection
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
 from umbel.manifest.checks.protection import COUNTED
 from umbel.privacy import counts
-from umbel.privacy.budget import gaussian_epsilon
 from umbel.privacy.noise import Noise
+from umbel.privacy.rdp_accountant import gaussian_epsilon
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.tensors.layout import Layout
@@ -50,7 +50,7 @@ def test_the_pooled_value_is_released_with_the_deviation_that_it_has() -> None:
     for version in range(300):
         reducer = releaser.reducer()
         for place, (labels, _, metrics) in enumerate(silos):
-            reducer.add(len(labels), silo_privacy.noised(JOB.noise, JOB.ranges, len(labels), metrics, version, place))
+            reducer.add(len(labels), example_dp.noised(JOB.noise, JOB.ranges, len(labels), metrics, version, place))
         released.append(releaser.release("evaluate", version, reducer))
     labels, bins = (np.concatenate([it[column] for it in silos]) for column in (0, 1))
     expected = {"recall": np.mean(bins[labels == 1] >= counts.BINS // 2), "auc": roc_auc_score(labels, bins)}
@@ -64,7 +64,7 @@ def test_the_noise_of_all_counts_together_keeps_the_budget() -> None:
     _, _, metrics = silo(1000, 0)
     exact = np.concatenate([it.shares for it in metrics.values()])
     sent = np.array(
-        [list(silo_privacy.noised(JOB.noise, JOB.ranges, 1000, metrics, place).values()) for place in range(200)]
+        [list(example_dp.noised(JOB.noise, JOB.ranges, 1000, metrics, place).values()) for place in range(200)]
     )
     multiplier = 1000 * (sent - exact).std()
     assert gaussian_epsilon(2 * 2 / multiplier**2, 1e-5) == pytest.approx(2, rel=0.03), "two metrics, two attempts"
@@ -72,7 +72,7 @@ def test_the_noise_of_all_counts_together_keeps_the_budget() -> None:
 
 def test_counts_that_umbel_has_not_bounded_stay_in_the_silo() -> None:
     metrics = {"recall": 0.9, "auc": umbel.metrics.auc([0, 1], [0.1, 0.9])}
-    assert not silo_privacy.noised(JOB.noise, JOB.ranges, 500, metrics)
+    assert not example_dp.noised(JOB.noise, JOB.ranges, 500, metrics)
 
 
 def test_a_ratio_without_a_positive_denominator_or_with_a_count_missing_is_not_released() -> None:
@@ -85,7 +85,7 @@ def test_a_ratio_of_nothing_but_noise_is_not_released() -> None:
     releaser = NoisedReleaser(RANGES, Floors(1, 1), NOISE)
     zeros = {name: BoundedCounts.from_shares(name, np.zeros(counts.SIZES[name])) for name in RANGES}
     for version in range(20):
-        (reducer := releaser.reducer()).add(100, silo_privacy.noised(NOISE, RANGES, 100, zeros, version))
+        (reducer := releaser.reducer()).add(100, example_dp.noised(NOISE, RANGES, 100, zeros, version))
         assert releaser.release("evaluate", version, reducer).values == {}
 
 
@@ -102,17 +102,17 @@ def test_a_privacy_file_has_the_field_that_stops_an_older_client_only_where_need
     (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms, declared_loss=demanded).text)
     assert ("declared_loss" in json.loads(file.read_text())) == named
     if unit != "Member":
-        told = silo_privacy.dp_sgd(Protection(file, "s0", tmp_path).noise, RANGES)
+        told = example_dp.dp_sgd(Protection(file, "s0", tmp_path).noise, RANGES)
         assert (told.declared_loss, told.persons, told.metrics) == (named, unit == "Person", RANGES)
 
 
 def test_without_training_only_an_adapter_may_promise_to_protect_persons():
     rows = replace(NOISE, terms=replace(NOISE.terms, unit="Example", rounds=0))
     with pytest.raises(umbel.Unsupported, match="cannot bound what one example does"):
-        silo_privacy.check(object(), rows, umbel.Context())
+        example_dp.check(object(), rows, umbel.Context())
     for more in (replace(rows, terms=replace(rows.terms, unit="Person")), replace(rows, declared_loss=True)):
         with pytest.raises(umbel.Unsupported, match="federate_loss"):
-            silo_privacy.check(object(), more, umbel.Context())
+            example_dp.check(object(), more, umbel.Context())
 
 
 CLIENT = """

@@ -15,7 +15,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel.frameworks.torch.dp_sgd import clipping
-from umbel.privacy.budget import Allowance
+from umbel.privacy.rdp_accountant import Allowance
 
 from .scripts import DATA, Silo, network, sgd
 

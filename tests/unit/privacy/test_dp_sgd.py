@@ -19,7 +19,7 @@ from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, def
 
 from umbel.frameworks.torch.dp_sgd import gradients, probe, training
 from umbel.privacy import randomness
-from umbel.privacy.budget import ORDERS, Allowance, _conversion
+from umbel.privacy.rdp_accountant import ORDERS, Allowance, _conversion
 
 from .scripts import DATA, TOKENS, Silo, mean, network, script, sgd
 

@@ -14,8 +14,8 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import log_loss
 
 import umbel
-from umbel.privacy.budget import Allowance
 from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.api import Unsupported
 
 X = np.ones((21, 1), np.float32)

@@ -14,12 +14,12 @@ from umbel.client.protection import Protection
 from umbel.client.running_task import RunningTask
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import TaskRequest
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
 from umbel.job import parse, resolve
 from umbel.privacy.attempts import FILE, StoredBudget
-from umbel.privacy.budget import BudgetPlan, gaussian_epsilon
 from umbel.privacy.noise import Noise
+from umbel.privacy.rdp_accountant import BudgetPlan, gaussian_epsilon
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -57,19 +57,19 @@ def test_metrics_get_the_noise_of_their_share_and_others_stay() -> None:
     noise = Noise(NoiseTerms("Example", 8.0, 1e-5, 1.0, 0, 10))
     job = JoinedJob("", 0, {}, Layout.of({"w": np.zeros(1)}), ranges=ranges, noise=noise)
     metrics = {"loss": 1.0, "accuracy": 0.9, "error": 0.1, "f1": umbel.metrics.f1([0, 1], [0, 1])}
-    sent = [silo_privacy.noised(job.noise, job.ranges, 500, metrics) for _ in range(4000)]
+    sent = [example_dp.noised(job.noise, job.ranges, 500, metrics) for _ in range(4000)]
     assert {name for it in sent for name in it} == {"accuracy"}
     values = np.array([it["accuracy"] for it in sent])
     multiplier = values.std() * 500
     assert values.mean() == pytest.approx(0.9, abs=0.001)
     sharing = 3  # the metrics with a range, whether or not a silo sends them
     assert gaussian_epsilon(sharing * 11 / multiplier**2, 1e-5) == pytest.approx(8.0, rel=0.08)
-    assert not silo_privacy.noised(job.noise, {"accuracy": (0.9, 0.901)}, 500, metrics)
+    assert not example_dp.noised(job.noise, {"accuracy": (0.9, 0.901)}, 500, metrics)
 
 
 def test_a_client_that_umbel_cannot_train_by_dp_sgd_is_refused() -> None:
     with pytest.raises(umbel.Unsupported, match=r"needs a client from `umbel\.torch\.federate`"):
-        silo_privacy.check(object(), Noise(NoiseTerms("Example", 1.0, 1e-5, 1.0, 1, 0)), Context())
+        example_dp.check(object(), Noise(NoiseTerms("Example", 1.0, 1e-5, 1.0, 1, 0)), Context())
 
 
 def test_the_job_ends_when_too_many_silos_have_spent_their_budget() -> None:

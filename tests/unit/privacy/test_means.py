@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.aggregation.member_noise import NoisedReleaser
+from umbel.aggregation.member_dp import NoisedReleaser
 from umbel.aggregation.release import Floors
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.frameworks.common.by_example.counting import by_example
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import NoiseTerms
@@ -41,7 +41,7 @@ def test_the_clipped_mean_is_released_with_the_deviation_that_it_has(metric):
     for version in range(300):
         reducer = releaser.reducer()
         for place, found in enumerate(silos):
-            reducer.add(found.examples, silo_privacy.noised(NOISE, RANGES, found.examples, found, version, place))
+            reducer.add(found.examples, example_dp.noised(NOISE, RANGES, found.examples, found, version, place))
         released.append(releaser.release("evaluate", version, reducer))
     values = np.array([it.values["error"] for it in released])
     assert values.mean() == pytest.approx(np.nanmean(VALUES.clip(1, 5)), abs=0.005)

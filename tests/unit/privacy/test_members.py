@@ -15,7 +15,7 @@ from safetensors.numpy import load_file
 
 import umbel
 from umbel.aggregation.strategy import StrategyError
-from umbel.privacy.budget import gaussian_epsilon
+from umbel.privacy.rdp_accountant import gaussian_epsilon
 
 SIZE, CLIENTS = 20_000, 10
 CLIENT = f"""

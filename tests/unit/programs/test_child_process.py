@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import umbel
-from umbel.aggregation.words import decode
+from umbel.aggregation.fixed_point import decode
 from umbel.client.usercode.requests import ClientSetup
 from umbel.core.questions.packing import pack
 from umbel.job import load, resolve

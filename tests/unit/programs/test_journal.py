@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from umbel.aggregation.words import Form
+from umbel.aggregation.fixed_point import Form
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.packing import pack
 from umbel.programs.at_server import ServerLink

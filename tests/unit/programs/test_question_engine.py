@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from unit.manifest.test_programs import OWN, manifest
 
-from umbel.aggregation.words import decode, encode
+from umbel.aggregation.fixed_point import decode, encode
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.engine import ProgramProgress, QuestionEngine
 from umbel.job import parse, resolve

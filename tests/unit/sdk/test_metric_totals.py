@@ -22,9 +22,9 @@ import umbel
 from umbel import metrics
 from umbel.aggregation.release import Floors, ReleasedMetrics, Releaser
 from umbel.client.usercode.requests import EvaluationReply
-from umbel.masking.census import shapes_of
-from umbel.masking.metric_words import MetricWords
 from umbel.sdk.reported_metrics import MOST_CELLS, valid_metrics
+from umbel.secure_aggregation.census import shapes_of
+from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.wire import frames
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of

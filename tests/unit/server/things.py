@@ -15,9 +15,9 @@ from umbel.core.columns import Columns
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
-from umbel.masking.server_side import PlainRounds
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.view import View
+from umbel.secure_aggregation.server_side import PlainRounds
 from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics

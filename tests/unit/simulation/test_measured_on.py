@@ -9,7 +9,7 @@ import pytest
 from safetensors.numpy import load_file
 
 from umbel.job import Evaluation, Model, Strategy
-from umbel.manifest.fields.whole import Compression
+from umbel.manifest.fields.job import Compression
 from umbel.runner.progress import measured
 
 from .stage import Notes, example, plan, run

@@ -21,7 +21,7 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel.client.session import Timing
+from umbel.client.reconnect_loop import Timing
 from umbel.client.training_member import TrainingMember
 from umbel.wire.registry import transport_for
 

@@ -13,9 +13,9 @@ from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.approvals.series import JobSeries, job_key
-from umbel_operator.agent.record import entries
-from umbel_operator.agent.record.chain import Entry
-from umbel_operator.agent.record.writer import AuditRecord, unusable
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.chain import Entry
+from umbel_operator.agent.audit.writer import AuditRecord, unusable
 from umbel_operator.agent.settings.site import SiteFile
 
 

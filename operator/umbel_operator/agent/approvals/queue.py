@@ -12,12 +12,12 @@ from umbel_operator.agent.approvals.answers import Answers, ApprovalAnswer, Seri
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests, request_of, requests_text
 from umbel_operator.agent.approvals.series import JobSeries, read_series
 from umbel_operator.agent.approvals.store import ApprovalStore, Documents
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import INVALID, TO_BE_ASKED, Decision
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 UNREADABLE = "ApprovalsUnreadable"
 # Seconds after a document could not be read or written.

@@ -12,6 +12,8 @@ from umbel.common import files
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.approvals.store import ApprovalStore, ConfigMapStore, FolderStore
+from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
@@ -22,10 +24,8 @@ from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.outlet import listener
 from umbel_operator.agent.outlet.settings import OutletSettings
 from umbel_operator.agent.privacy.store import PrivacyFolder, PrivacySecret, PrivacyStore
-from umbel_operator.agent.record.store import RecordFolder, RecordSecrets
-from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 from umbel_operator.names import short_hash
 
 SITE_NOTE = "site-file"  # in the state directory: the path of the site file, for the administrator's commands

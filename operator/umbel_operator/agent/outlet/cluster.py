@@ -15,7 +15,7 @@ from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import MembershipStore
 from umbel_operator.agent.outlet.forwarding import OutletServer
 from umbel_operator.agent.outlet.routes import Routes, routes_of_pods
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.tunnel import password_guard
 
 CONNECTIONS = 512

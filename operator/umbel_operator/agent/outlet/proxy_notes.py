@@ -9,7 +9,7 @@ from pathlib import Path
 
 from umbel.common.files import write_private
 from umbel_operator import kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 CALL_SECONDS = 3.0
 

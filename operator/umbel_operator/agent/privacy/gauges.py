@@ -6,12 +6,12 @@ from __future__ import annotations
 import asyncio
 
 from umbel_operator import kube
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.privacy.ledger import Grants, ledger_name
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, update_grants
-from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 READ_SECONDS = 15.0
 

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from umbel.privacy.budget import Allowance, epsilon_at, gaussian_epsilon
+from umbel.privacy.rdp_accountant import Allowance, epsilon_at, gaussian_epsilon
 from umbel.privacy.terms import NoiseTerms
-from umbel_operator.agent.privacy.settings import DatasetBudget
+from umbel_operator.agent.settings.privacy import DatasetBudget
 
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget

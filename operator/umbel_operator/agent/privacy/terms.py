@@ -14,7 +14,7 @@ from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.thresholds import rules_on_sum
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.privacy.settings import DatasetBudget
+from umbel_operator.agent.settings.privacy import DatasetBudget
 
 LEVELS = ("", "Quorum", "Everyone")  # of secure aggregation, the weakest first
 _TYPED = TypeAdapter(JobTerms)

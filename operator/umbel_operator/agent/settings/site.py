@@ -13,13 +13,13 @@ from umbel.manifest import document
 from umbel.manifest.errors import Fault, JobError, kind
 from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, ResourceList, Resources
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, LabelKey, LabelValue, Part, Quantity, SiloName, Text
-from umbel.manifest.notation import Loader
-from umbel.manifest.translate import faults_of
-from umbel_operator.agent.backends.slurm.settings import SlurmSettings
-from umbel_operator.agent.privacy.settings import PrivacyMinimum
+from umbel.manifest.pydantic_errors import faults_of
+from umbel.manifest.yaml_io import Loader
 from umbel_operator.agent.settings.eligibility import unmeasurable
+from umbel_operator.agent.settings.privacy import PrivacyMinimum
 from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable, writable_data
 from umbel_operator.agent.settings.site_values import EVERY, CommandPattern, Folder, Patterns, Variable, wrong
+from umbel_operator.agent.settings.slurm import SlurmSettings
 
 DEFAULT_RESOURCES = Resources(requests={"cpu": "100m", "memory": "256Mi"}, limits={"cpu": "1", "memory": SILO_MEMORY})
 

@@ -11,7 +11,7 @@ from pydantic import Field, model_validator
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Text
 from umbel.tables.settings import TableSettings
-from umbel_operator.agent.privacy.settings import DatasetBudget
+from umbel_operator.agent.settings.privacy import DatasetBudget
 from umbel_operator.agent.settings.site_values import (
     EVERY,
     Cidr,

@@ -27,7 +27,7 @@ from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
 from umbel_operator.agent.outlet import listener, own_calls
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.tunnel import dial, password_guard, protocol
 
 NOT_JOINED = (

@@ -12,13 +12,13 @@ import yaml
 from umbel_operator import kube
 from umbel_operator.agent import reconcile
 from umbel_operator.agent.approvals.store import ConfigMapStore
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.store import RecordSecrets
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import SecretStore
-from umbel_operator.agent.record import entries
-from umbel_operator.agent.record.store import RecordSecrets
-from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.scaling import scale_down
 

@@ -10,10 +10,10 @@ import click
 from umbel.cli.addresses import host_and_port
 from umbel.errors import CliError
 from umbel_operator import logs
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.join.hub_access import HubOptions
 from umbel_operator.agent.main import serve
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.agent.settings import site
 from umbel_operator.cli.at_silo import (
     agent_approvals,
@@ -31,7 +31,7 @@ from umbel_operator.cli.at_silo import (
 from umbel_operator.cli.at_silo.agent_state import BACKEND, STATE_DIR, backend_of, site_to_run
 from umbel_operator.cli.chart_version import CHART_VERSION
 from umbel_operator.cli.options import CONTEXT
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 
 @click.group("agent")

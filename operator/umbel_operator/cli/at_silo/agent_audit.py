@@ -12,12 +12,12 @@ import click
 
 from umbel.errors import CliError
 from umbel_operator import kube
+from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit.chain import Chain, Entry
+from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets, RecordStore
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.privacy.ledger import ledger_name, rounded_up
 from umbel_operator.agent.privacy.store import DamagedRecord
-from umbel_operator.agent.record import chain, entries, writer
-from umbel_operator.agent.record.chain import Chain, Entry
-from umbel_operator.agent.record.store import RecordFolder, RecordSecrets, RecordStore
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show

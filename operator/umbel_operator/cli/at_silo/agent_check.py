@@ -23,7 +23,7 @@ from umbel_operator.agent.upkeep import check
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
 from umbel_operator.cli.at_silo.agent_upkeep import KUBECONFIG, NAMESPACE, with_cluster
 from umbel_operator.cli.options import CONTEXT
-from umbel_operator.kube.access import in_pod
+from umbel_operator.kube.kubeconfig import in_pod
 from umbel_operator.tunnel import password_guard
 from umbel_operator.tunnel.dial import Entrance
 

@@ -15,7 +15,7 @@ from umbel_operator.agent.outlet import cluster
 from umbel_operator.cli.chart_version import CHART_VERSION
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube import Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.stopping import until_stopped
 
 

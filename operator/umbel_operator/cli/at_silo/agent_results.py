@@ -19,16 +19,16 @@ from umbel.common import kept_log
 from umbel.common.failure import bounded
 from umbel.errors import CliError
 from umbel_operator import kube, names
+from umbel_operator.agent.audit import chain, entries
+from umbel_operator.agent.audit.store import RecordSecrets, RecordStore
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
-from umbel_operator.agent.record import chain, entries
-from umbel_operator.agent.record.store import RecordSecrets, RecordStore
 from umbel_operator.agent.settings import site
 from umbel_operator.cli.at_silo.agent_audit import printable
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
-from umbel_operator.kube import access
+from umbel_operator.kube.kubeconfig import AccessError
 
 MODEL = "model.safetensors"
 UID = click.option("--uid", default="", help="Prefix of the job's uid, if several jobs had that name.")
@@ -113,7 +113,7 @@ class StoredClientState:
             return sum(_copy_file(folder / name, into) for name in in_folder)
         try:
             return asyncio.run(self._from_volume(on_volume, into))
-        except (access.AccessError, kube.ApiError) as error:
+        except (AccessError, kube.ApiError) as error:
             raise CliError(f"the silo's cluster: {error}") from None
 
     def _folder(self) -> Path:

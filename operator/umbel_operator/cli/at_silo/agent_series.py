@@ -25,7 +25,7 @@ from umbel_operator.agent.approvals.series import (
     variable_name,
 )
 from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
-from umbel_operator.agent.record import chain, entries, writer
+from umbel_operator.agent.audit import chain, entries, writer
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.at_silo.stored_approvals import BUSY, TRIES, StoredApprovals, chosen, now, with_stores

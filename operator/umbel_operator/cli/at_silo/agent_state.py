@@ -20,7 +20,7 @@ from umbel_operator.agent.privacy.store import DamagedRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile, check_backend, load
 from umbel_operator.cli.at_silo import finding
 from umbel_operator.cli.options import CONTEXT
-from umbel_operator.kube import access
+from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
 
 Result = TypeVar("Result")
 
@@ -133,7 +133,7 @@ class AgentState:
         """Runs ``work`` with the silo's name and the place. Raises CliError."""
         try:
             return asyncio.run(self._run(work))
-        except (access.AccessError, DamagedRecord) as error:
+        except (AccessError, DamagedRecord) as error:
             raise CliError(str(error)) from None
         except kube.ApiError as error:
             raise CliError(f"the silo's API server: {error}") from None
@@ -164,7 +164,7 @@ def _check_silo(folder: Path, silo: str) -> None:
 
 
 def _connect(kubeconfig: Path | None, context: str | None) -> kube.Kube:
-    return kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig(), context)
+    return kube.Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context)
 
 
 def backend_of(site: SiteFile, given: BackendName | None) -> BackendName:
@@ -217,5 +217,5 @@ def _find(
 
     try:
         return asyncio.run(in_cluster())
-    except (access.AccessError, kube.ApiError) as error:
+    except (AccessError, kube.ApiError) as error:
         raise CliError(f"found no agent ({error}); give the agent's --site, or its --state-dir") from None

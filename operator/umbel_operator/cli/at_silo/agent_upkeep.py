@@ -18,7 +18,7 @@ from umbel_operator.agent.upkeep import uninstall
 from umbel_operator.cli.at_silo.agent_state import SITE, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
-from umbel_operator.kube.access import AccessError, default_kubeconfig
+from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
 
 Result = TypeVar("Result")
 

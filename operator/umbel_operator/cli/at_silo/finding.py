@@ -15,7 +15,7 @@ from pathlib import Path
 import yaml
 
 from umbel.errors import CliError
-from umbel.manifest.notation import Loader
+from umbel.manifest.yaml_io import Loader
 from umbel_operator import kube
 from umbel_operator.agent.backends.selection import SITE_NOTE, default_directory
 from umbel_operator.agent.settings.site import SiteFile, load, parse

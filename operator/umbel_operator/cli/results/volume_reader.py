@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from umbel.errors import CliError
-from umbel_operator import names, restricted
+from umbel_operator import names, pod_security
 from umbel_operator.conditions import seconds
 from umbel_operator.hub.planning.server_pod import PULL_ERRORS
 from umbel_operator.kube import POD, ApiError, Kube, Object
@@ -229,4 +229,4 @@ def _pod(claim: VolumeClaim, name: str, *, fixed_user: bool = True) -> dict[str,
         "containers": [container],
         "volumes": [{"name": "model", "persistentVolumeClaim": {"claimName": claim.name}}],
     }
-    return {"apiVersion": "v1", "kind": "Pod", **restricted.template(metadata, spec, fixed_user=fixed_user)}
+    return {"apiVersion": "v1", "kind": "Pod", **pod_security.template(metadata, spec, fixed_user=fixed_user)}

@@ -20,7 +20,7 @@ from umbel.wire import pki
 from umbel_operator import names
 from umbel_operator.conditions import seconds, timestamp
 from umbel_operator.hub.ca import chain
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 
 CA_SECRET = "umbel-ca"
 BUNDLE = "ca.crt"

@@ -24,10 +24,10 @@ from umbel.wire import pki
 from umbel_operator import logs
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.ca.rotation import CA_SECRET
-from umbel_operator.hub.planning.observed import Object, TlsFiles
+from umbel_operator.hub.observed import Object, TlsFiles
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import SECRET, ApiError, Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 KEEP_SECONDS = 5.0
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from umbel_operator.hub.cache.staleness import ClientName, Stale, Staleness
 from umbel_operator.hub.cache.trim import compressed, decompressed, resource_version, trimmed
-from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer, with_written
+from umbel_operator.hub.observed import Object, Observed, ServerAnswer, with_written
 from umbel_operator.hub.planning.plan import Delete, JobPlan
 from umbel_operator.hub.planning.server_pod import ConfigFailures, count_config_failures
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from umbel_operator.hub.planning.timing import ReadIntervals
+from umbel_operator.hub.planning.requeue_intervals import ReadIntervals
 
 ClientName = tuple[str, str]  # namespace and name of a FederatedClient
 

@@ -15,7 +15,7 @@ from typing import Any
 from umbel_operator import names
 from umbel_operator.client_schema import lacking_resources
 from umbel_operator.digest import CONTENT, STORED, WHOLE, AppliedDigest, stored
-from umbel_operator.hub.planning.observed import Key, Object, Observed, key, with_written
+from umbel_operator.hub.observed import Key, Object, Observed, key, with_written
 
 METADATA = (
     *("name", "namespace", "uid", "resourceVersion"),

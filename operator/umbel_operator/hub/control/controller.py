@@ -23,15 +23,15 @@ from umbel_operator.hub.cache.staleness import Stale
 from umbel_operator.hub.cache.trim import resource_version, with_settled
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.executor import WriteRecord
-from umbel_operator.hub.planning import server_pod, timing
+from umbel_operator.hub.observed import Object, Observed, ServerAnswer
+from umbel_operator.hub.planning import requeue_intervals, server_pod
 from umbel_operator.hub.planning.endpoint import admin_address
 from umbel_operator.hub.planning.job_stage import recorded_outcome
-from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer
 from umbel_operator.hub.planning.plan import JobPlan, objects_first
 from umbel_operator.hub.planning.reconcile import reconcile
 from umbel_operator.hub.planning.second_transport import second_name, second_transport
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 
 class JobController:
@@ -82,14 +82,14 @@ class JobController:
 
     def take_stale(self) -> Stale:
         """Returns the parts of the job's state that `read` has to read now."""
-        intervals = timing.read_intervals(self.obj, self.cache.observed.pod)
+        intervals = requeue_intervals.read_intervals(self.obj, self.cache.observed.pod)
         return self.cache.staleness.take(time.monotonic(), intervals)
 
     def seconds_until_stale(self) -> float:
         pod = self.cache.observed.pod
         if self.is_dormant and pod is None:
             return math.inf
-        return self.cache.staleness.seconds_left(time.monotonic(), timing.read_intervals(self.obj, pod))
+        return self.cache.staleness.seconds_left(time.monotonic(), requeue_intervals.read_intervals(self.obj, pod))
 
     async def read(self, stale: Stale) -> None:
         """Reads the stale parts from the API server. Raises ApiError."""

@@ -22,7 +22,7 @@ from umbel_operator.hub.control.loop import JobLoop
 from umbel_operator.hub.control.own_namespace import JobsWithoutFinalizer
 from umbel_operator.hub.planning.job_stage import LINGER_SECONDS
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 RETRY_SECONDS = 2.0
 RELEASE_SECONDS = 1.0  # how often the server of an ended job is checked while the job is being deleted

@@ -10,7 +10,7 @@ from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.loop import JobLoop
 from umbel_operator.hub.control.turn_queue import TurnQueue
 from umbel_operator.hub.manifests.common import SERVER
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.kube import POD, Kube
 
 

@@ -18,8 +18,8 @@ import kopf
 
 from umbel.common.backoff import Backoff
 from umbel_operator import logs, names
-from umbel_operator.kube.access import Access
 from umbel_operator.kube.connection import session
+from umbel_operator.kube.kubeconfig import Access
 
 IDENTITY: Any = names.HUB_MANAGER  # without it kopf asks for the user's name, which the user of a pod does not have
 

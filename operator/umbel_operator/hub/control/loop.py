@@ -23,11 +23,11 @@ from umbel_operator.hub.admin import Unreachable
 from umbel_operator.hub.cache.staleness import ClientName, Stale
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.controller import JobController
-from umbel_operator.hub.planning import server_pod, timing
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
+from umbel_operator.hub.planning import requeue_intervals, server_pod
 from umbel_operator.hub.planning.plan import Delete, JobPlan
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 WATCHES_SECONDS = 5.0  # how long one try to release a deleted job waits for the watches of silos and clients
 ANSWER_SECONDS = 10.0  # how long a deleted job waits for its running server to answer
@@ -45,7 +45,7 @@ class JobLoop:
         self._context = context
         self._woken = asyncio.Event()
         self._wakes = 0
-        self._pauses = Backoff(*timing.RETRY_SECONDS)
+        self._pauses = Backoff(*requeue_intervals.RETRY_SECONDS)
         self._silent_since: float | None = None  # set while the server of a deleted job does not answer
         self._started_again = False  # whether such a server was restarted to report its job's outcome
 
@@ -153,7 +153,7 @@ class JobLoop:
             polled.discard(uid)
             return math.inf
         polled.add(uid)
-        return timing.poll_seconds(len(polled)) * random.uniform(0.9, 1.0)
+        return requeue_intervals.poll_seconds(len(polled)) * random.uniform(0.9, 1.0)
 
     async def release(self) -> bool:
         """Reconciles a job that is being deleted. Returns False while its server still hands the final model to
@@ -207,13 +207,13 @@ class JobLoop:
         """Waits for ``again`` seconds, or until the loop is woken and a burst of changes has passed. The last reconcile
         took ``took`` seconds."""
         ended = time.monotonic()
-        if again > timing.CLEAR_SECONDS and self.controller.is_dormant:
-            if await self._is_woken(timing.CLEAR_SECONDS):
+        if again > requeue_intervals.CLEAR_SECONDS and self.controller.is_dormant:
+            if await self._is_woken(requeue_intervals.CLEAR_SECONDS):
                 return
             self.controller.cache.clear()
-            again -= timing.CLEAR_SECONDS
+            again -= requeue_intervals.CLEAR_SECONDS
         if again > 0 and await self._is_woken(again):
-            rest = timing.settle_seconds(time.monotonic() - ended, took, random.uniform(0.5, 1.5))
+            rest = requeue_intervals.settle_seconds(time.monotonic() - ended, took, random.uniform(0.5, 1.5))
             await asyncio.sleep(min(rest, again))
 
     async def _is_woken(self, seconds: float) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from umbel_operator import logs, names
 from umbel_operator.hub.silos.client_index import ClientIndex
 from umbel_operator.kube import FEDERATED_CLIENT, FEDERATED_JOB, ApiError, Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 SWEEP_SECONDS = 300.0
 

@@ -13,9 +13,9 @@ from umbel_operator import logs, names
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.job_loops import JobLoops
 from umbel_operator.hub.control.loop import JobLoop
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 
 class JobsWithoutFinalizer:

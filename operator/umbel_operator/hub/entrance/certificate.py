@@ -14,7 +14,7 @@ from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import SECRET as SECRET_KIND
 from umbel_operator.kube import SERVICE, ApiError, Kube, Object
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 SECRET = "umbel-entrance-tls"
 OWNER = "umbel-entrance"  # the chart's Service, with which Kubernetes deletes the Secret

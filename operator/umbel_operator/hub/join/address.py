@@ -9,7 +9,7 @@ from umbel_operator import logs, names
 from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.kube import CONFIG_MAP, ApiError, Kube
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 NAME = "umbel-join"  # a ConfigMap of the operator's namespace
 URL = "url"

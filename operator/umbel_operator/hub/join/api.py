@@ -14,7 +14,7 @@ from umbel_operator.conditions import Condition, find, merge, timestamp
 from umbel_operator.hub.ca.rotation import CA_SECRET
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.decisions import JoinGranted, JoinRefused
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.kube import SECRET, SILO, ApiError, Kube
 
 MANAGER = "umbel-join"

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from umbel.wire.pki import CLOCK_SKEW
 from umbel_operator import joining
 from umbel_operator.conditions import seconds, timestamp
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 
 SECRET = "umbel-join"
 TOKEN = "token.sha256"

@@ -27,7 +27,7 @@ from umbel_operator.hub.join.decisions import JoinGranted, JoinRefused
 from umbel_operator.hub.join.rate_limits import RateLimits
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import ApiError
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 
 BODY_BYTES = 16 << 10
 BODY_SECONDS = 10.0

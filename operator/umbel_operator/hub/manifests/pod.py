@@ -8,7 +8,7 @@ from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.job import FederatedJob
 from umbel.manifest.fields.kubernetes import FIRST_PORT, SERVER_MEMORY
 from umbel.wire.pki import operator_id
-from umbel_operator import names, restricted
+from umbel_operator import names, pod_security
 from umbel_operator.hub.manifests import tracing
 from umbel_operator.hub.manifests.common import SERVER, JobIdentity, Object, meta
 from umbel_operator.hub.settings import HubSettings
@@ -50,7 +50,7 @@ def stateful_set(job: JobIdentity, spec: FederatedJob, settings: HubSettings, re
             "serviceName": names.admin(job.name),
             "podManagementPolicy": "Parallel",  # a pod that never became ready must not block its own replacement
             "selector": {"matchLabels": dict(job.pod_labels)},
-            "template": restricted.template(
+            "template": pod_security.template(
                 metadata, _pod(job, spec, settings), fixed_user=settings.servers.fixed_user
             ),
         },

@@ -16,10 +16,10 @@ from umbel.rounds.reasons import PREPARING
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, seconds, timestamp
 from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
 from umbel_operator.hub.planning.needed_silos import counting, denials, needed
-from umbel_operator.hub.planning.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning.turns import ANYTHING, CLIENT_SLOT, Request, Turn, next_turn
 from umbel_operator.hub.silos.participants import SiloStatus, named
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from umbel_operator import names
 from umbel_operator.conditions import seconds, timestamp
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 
 MAX_DATASETS = 256
 MAX_CHARACTERS = 63  # the longest text in a Silo's status

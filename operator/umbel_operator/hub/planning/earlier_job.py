@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from umbel.job import Fault, FederatedJob, JobError, parse
 from umbel.manifest.changes import changed_since, state_settings
 from umbel_operator import names
+from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.job_stage import recorded_outcome
-from umbel_operator.hub.planning.observed import Object, Observed
 
 RECORD = "continues"  # field of the status
 FIELD = "spec.continueFrom"

@@ -9,7 +9,7 @@ from umbel.job import FederatedJob
 from umbel.wire.address import join
 from umbel_operator import names
 from umbel_operator.hub.manifests.pod import ADMIN, FEDERATION
-from umbel_operator.hub.planning.observed import Key, Object, Observed
+from umbel_operator.hub.observed import Key, Object, Observed
 
 GATEWAY_PORT = 443
 NO_ROUTES = "the kind TLSRoute, which this cluster does not have; install the Gateway API 1.5 or newer"

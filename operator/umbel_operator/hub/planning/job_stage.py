@@ -11,8 +11,8 @@ from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, seconds
 from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object, Observed, ServerAnswer
 from umbel_operator.hub.planning.needed_silos import denials
-from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.silos.participants import SiloStatus, named
 

@@ -13,9 +13,9 @@ from umbel_operator.digest import same, stamped, unless_made_earlier
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
+from umbel_operator.hub.observed import Key, Object, key
 from umbel_operator.hub.planning import earlier_job
 from umbel_operator.hub.planning.endpoint import server_address
-from umbel_operator.hub.planning.observed import Key, Object, key
 from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
 from umbel_operator.hub.settings import ServerSettings

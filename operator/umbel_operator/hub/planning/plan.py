@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from umbel_operator.hub.planning.observed import Key, ServerTerms
+from umbel_operator.hub.observed import Key, ServerTerms
 from umbel_operator.hub.planning.turns import Turn
 
 Object = dict[str, Any]

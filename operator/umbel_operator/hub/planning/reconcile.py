@@ -41,12 +41,12 @@ from umbel_operator.digest import digest
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import server
 from umbel_operator.hub.manifests.common import JobIdentity
+from umbel_operator.hub.observed import Object, Observed, ServerTerms, key
 from umbel_operator.hub.planning import earlier_job, objects, server_pod, status
 from umbel_operator.hub.planning.admission import admission, starting_silos, while_waiting
 from umbel_operator.hub.planning.endpoint import endpoint
 from umbel_operator.hub.planning.job_stage import APPLY_AGAIN, has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.planning.objects import is_terminating
-from umbel_operator.hub.planning.observed import Object, Observed, ServerTerms, key
 from umbel_operator.hub.planning.plan import (
     REST_SECONDS,
     RESYNC_SECONDS,

@@ -10,7 +10,7 @@ from umbel.common import exit_codes
 from umbel_operator.conditions import find, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning.versions import image_too_old
 
 PULL_ERRORS = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}

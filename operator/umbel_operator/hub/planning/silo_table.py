@@ -14,8 +14,8 @@ from umbel.common import failure, silo_rows
 from umbel.common.silo_rows import SiloRow
 from umbel_operator.conditions import Condition, find
 from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
-from umbel_operator.hub.planning.observed import Object
 from umbel_operator.hub.silos.participants import SiloStatus
 from umbel_operator.hub.view import JobView
 

@@ -14,11 +14,11 @@ from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAIT
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, timestamp
 from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object, ServerAnswer
 from umbel_operator.hub.planning import silo_table
 from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects, is_training
 from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.objects import is_terminating
-from umbel_operator.hub.planning.observed import Object, ServerAnswer
 from umbel_operator.hub.planning.plan import RecordEvent
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.silos.participants import SiloStatus, summary

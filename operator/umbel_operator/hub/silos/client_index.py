@@ -13,7 +13,7 @@ from typing import Protocol
 from umbel_operator import names
 from umbel_operator.hub.cache.staleness import ClientName
 from umbel_operator.hub.cache.trim import resource_version
-from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.observed import Object
 from umbel_operator.kube import FEDERATED_CLIENT, Kube
 
 

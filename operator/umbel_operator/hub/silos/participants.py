@@ -13,7 +13,7 @@ from umbel.privacy.terms import needs_terms
 from umbel_operator.client_schema import lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
-from umbel_operator.hub.planning.observed import Object, SiloState
+from umbel_operator.hub.observed import Object, SiloState
 from umbel_operator.hub.planning.turns import CLIENT_SLOT
 
 NAMED = 20  # the most silos that one message names

@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from umbel.client.eligibility.rules import Rules
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, JobError
-from umbel.manifest.translate import faults_of
+from umbel.manifest.pydantic_errors import faults_of
 
 ADVICE = "name a file like the section eligibility of a site file, or give it as {…} in JSON"
 

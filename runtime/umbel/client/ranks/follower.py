@@ -8,7 +8,7 @@ import logging
 from dataclasses import astuple, replace
 from pathlib import Path
 
-from umbel.client.ranks import meeting
+from umbel.client.ranks import rendezvous
 from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, send
 from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
@@ -86,19 +86,19 @@ async def follow(setup: ClientSetup, place: Place, credentials: Credentials, sta
     """Takes part as a rank after the first. Returns the exit code: 0 if rank 0 ends, or STOPPED if it is lost."""
     writer = None
     try:
-        addresses = await meeting.find(meeting.address_file(Path(setup.state), place))
-        host, reader, writer = await meeting.connect(addresses, credentials)
+        addresses = await rendezvous.find(rendezvous.address_file(Path(setup.state), place))
+        host, reader, writer = await rendezvous.connect(addresses, credentials)
         await send(writer, {"kind": "hello", "rank": place.rank, "size": place.size, "attempt": place.attempt})
         if (await receive(reader))["kind"] != "welcome":
             raise ChannelError("rank 0 does not welcome this rank")
         log.info("rank %d of %d: ready", place.rank, place.size)
-        rendezvous = f"tcp://{address.join(host, addresses.free_port)}"
-        process = Process(replace(setup, place=astuple(place), rendezvous=rendezvous), start)
+        init_method = f"tcp://{address.join(host, addresses.free_port)}"
+        process = Process(replace(setup, place=astuple(place), rendezvous=init_method), start)
         await Follower(process, reader, writer).serve()
     except ChannelError as error:
         log.error("rank %d: %s", place.rank, error)
         return exit_codes.STOPPED
     finally:
         if writer is not None:
-            await meeting.close(writer)
+            await rendezvous.close(writer)
     return exit_codes.DONE

@@ -17,12 +17,12 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from umbel.client.ranks import meeting
-from umbel.client.ranks.meeting import Addresses
+from umbel.client.ranks import rendezvous
 from umbel.client.ranks.messages import ChannelError, Flat, receive, send
 from umbel.client.ranks.peer import Peer
 from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
+from umbel.client.ranks.rendezvous import Addresses
 from umbel.client.usercode import memory
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import CodeFault, Died, Process, ProcessError, Start, start
@@ -296,34 +296,34 @@ async def meet(
 ) -> Leader:
     """Starts rank 0 and waits for all other ranks. Raises RankLost if they do not connect in time."""
     state = Path(setup.state)
-    found = meeting.hosts(place, own_host)
-    port = meeting.free_port()
-    rendezvous = f"tcp://{address.join(_reachable(found), port)}"
-    leader = Leader(Process(replace(setup, place=astuple(place), rendezvous=rendezvous), start), place)
-    meeting.remove_old_addresses(state)
+    found = rendezvous.hosts(place, own_host)
+    port = rendezvous.free_port()
+    init_method = f"tcp://{address.join(_reachable(found), port)}"
+    leader = Leader(Process(replace(setup, place=astuple(place), rendezvous=init_method), start), place)
+    rendezvous.remove_old_addresses(state)
     everybody = asyncio.Event()
 
     async def welcome(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(ChannelError):
             rank = await _identify(reader, writer, place, credentials)
             if rank is not None and not leader.has(rank):
-                meeting.keep_alive(writer)
+                rendezvous.keep_alive(writer)
                 await send(writer, {"kind": "welcome"})
                 leader.admit(rank, reader, writer)
                 if leader.complete:
                     everybody.set()
                 return
-        await meeting.close(writer)
+        await rendezvous.close(writer)
 
-    server = await meeting.listen(welcome, own_host, meeting.server_tls(credentials), taken=port)
-    path = meeting.address_file(state, place)
+    server = await rendezvous.listen(welcome, own_host, rendezvous.server_tls(credentials), taken=port)
+    path = rendezvous.address_file(state, place)
     try:
         Addresses(found, server.sockets[0].getsockname()[1], port).announce(path)
-        async with asyncio.timeout(meeting.MEETING_SECONDS):
+        async with asyncio.timeout(rendezvous.MEETING_SECONDS):
             await everybody.wait()
     except TimeoutError:
         await leader.end()
-        raise RankLost(f"not all of the {place.size} ranks connected within {meeting.MEETING_SECONDS:g} s") from None
+        raise RankLost(f"not all of the {place.size} ranks connected within {rendezvous.MEETING_SECONDS:g} s") from None
     except BaseException:
         await leader.end()
         raise
@@ -338,7 +338,7 @@ async def _identify(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, place: Place, credentials: Credentials
 ) -> int | None:
     """Returns the rank at the other end, or None if it is not a rank of this client."""
-    if not meeting.same_key(writer, credentials):
+    if not rendezvous.same_key(writer, credentials):
         return None
     hello = await receive(reader)
     rank = hello.get("rank")

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from umbel.client.ranks import meeting
+from umbel.client.ranks import rendezvous
 from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, send
 from umbel.common.failure import Failure
 
@@ -64,7 +64,7 @@ class Peer:
         except ChannelError:
             pass
         finally:
-            await meeting.close(self._writer)
+            await rendezvous.close(self._writer)
 
     async def _listen(self) -> None:
         try:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from umbel.aggregation.words import MAX_WORDS, Form, Unencodable, Words, encode
+from umbel.aggregation.fixed_point import MAX_WORDS, Form, Unencodable, Words, encode
 from umbel.core.questions.packing import unpack
 from umbel.errors import described, place_of
 from umbel.sdk.questions import QuestionContext, Refusal, questions_of

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.aggregation.words import decode
+from umbel.aggregation.fixed_point import decode
 from umbel.core.questions.answering import MAX_PAYLOAD, MAX_QUESTIONS, Answer
 from umbel.core.questions.packing import pack
 from umbel.errors import described, place_of

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from umbel.aggregation.words import Form
+from umbel.aggregation.fixed_point import Form
 from umbel.core.questions.answering import Answer
 from umbel.sdk.questions import ProgramError, Refusal, SilosRefused
 

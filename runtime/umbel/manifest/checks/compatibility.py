@@ -15,8 +15,8 @@ from pydantic.alias_generators import to_snake
 
 from umbel.manifest import strategies
 from umbel.manifest.errors import Fault
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.fields.rounds import MAX_SILOS
-from umbel.manifest.fields.whole import Spec
 from umbel.manifest.traits import Trait
 
 # `Spec.test_silos`, `only_evaluates` and `quorum_silos` in CEL: the first and the last as their numbers.

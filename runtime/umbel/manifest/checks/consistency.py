@@ -14,8 +14,8 @@ from umbel.manifest import strategies
 from umbel.manifest.checks import compatibility, preparation, programs, protection, roles, scripts
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
+from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import LOSS, MAX_METRICS, Metric
-from umbel.manifest.fields.whole import FederatedJob, Spec
 
 UNLISTED = Metric(name=LOSS)
 SILOS = "the number of spec.silos"

@@ -16,8 +16,8 @@ from umbel.manifest.checks.compatibility import POOL, PRIVATE_PARAMETERS, Settin
 from umbel.manifest.checks.protection import NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.analysis import Analysis
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.fields.rounds import LOSS, Evaluation, Privacy, Rounds
-from umbel.manifest.fields.whole import Spec
 
 PROGRAM = Setting(
     "analysis or spec.app.program",

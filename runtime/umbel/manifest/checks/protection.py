@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from umbel.manifest import strategies
 from umbel.manifest.checks.compatibility import POOL, QUORUM_SILOS, SPOOL, WEIGHTS, Setting, equals
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.whole import Spec
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from umbel.manifest import strategies
 from umbel.manifest.errors import shown
+from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import Rounds
-from umbel.manifest.fields.whole import FederatedJob, Spec
 from umbel.manifest.traits import Trait
 
 CONDITION = "SettingsAtRisk"

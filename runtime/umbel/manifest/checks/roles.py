@@ -8,7 +8,7 @@ from umbel.manifest.checks.compatibility import ONLY_EVALUATES, PRIVATE_PARAMETE
 from umbel.manifest.checks.programs import PROGRAM
 from umbel.manifest.checks.protection import MASKS, NOISE, Exclusion
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.whole import Spec
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.preparation import asks
 
 SOME = Setting("silos[].role: Evaluate", lambda spec: bool(spec.test_silos), f"{TEST_SILOS} > 0")

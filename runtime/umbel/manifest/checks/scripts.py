@@ -17,7 +17,7 @@ from umbel.manifest.checks.compatibility import ONLY_EVALUATES, QUORUM_SILOS, Se
 from umbel.manifest.checks.protection import Exclusion
 from umbel.manifest.errors import Fault, kind
 from umbel.manifest.fields.config import SCALARS
-from umbel.manifest.fields.whole import Spec
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.traits import Trait
 
 FEDERATE = "make a client with `federate`, and name it in spec.app.client"

@@ -11,8 +11,8 @@ from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import Fault, JobError, kind, shown
 from umbel.manifest.fields.scalars import Flag, Part, Real
+from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.read import mapping
-from umbel.manifest.translate import faults_of
 
 FILE = "energy.yaml"
 MOST_GRAMS = 5000.0

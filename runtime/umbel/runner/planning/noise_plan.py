@@ -8,9 +8,9 @@ import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from umbel.aggregation.member_noise import deviation
+from umbel.aggregation.member_dp import deviation
 from umbel.client.loader import LoadError, imports_from, load
-from umbel.core import silo_noise as silo_privacy
+from umbel.core import example_dp
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
 from umbel.privacy import counts
@@ -76,7 +76,7 @@ def _in_silos(
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
                 app = load(job.spec.app.client, [str(folder)])
-                said = silo_privacy.check(app, noise, context)
+                said = example_dp.check(app, noise, context)
                 with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
                     sizes[silo.name] = int(app.num_examples(context))
             except (Unsupported, LoadError) as error:

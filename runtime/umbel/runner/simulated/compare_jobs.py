@@ -16,8 +16,8 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob, JobError
 from umbel.manifest.checks.consistency import released
 from umbel.manifest.errors import Fault, nearest
-from umbel.manifest.notation import Dumper, Loader
 from umbel.manifest.read import document, parse
+from umbel.manifest.yaml_io import Dumper, Loader
 from umbel.report.comparison import Target
 from umbel.runner.simulated.sweep import Point, label, swept_manifest, swept_settings
 from umbel.simulation.settings import BASELINES, SimulationPlan, baseline_of, prepare, read

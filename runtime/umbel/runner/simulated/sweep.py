@@ -12,7 +12,7 @@ import yaml
 
 from umbel.errors import CliError
 from umbel.manifest.errors import nearest
-from umbel.manifest.notation import Loader
+from umbel.manifest.yaml_io import Loader
 from umbel.simulation.fields import SimulationSettings
 from umbel.simulation.settings import plain
 

@@ -12,11 +12,11 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.common.failure import DATA, MEMORY, POLICY, Failure
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
-from umbel.masking.server_side import aggregation_of
 from umbel.privacy.terms import CENSUS
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
 from umbel.sdk.data_names import COLUMNS
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.join_limit import JoinLimit

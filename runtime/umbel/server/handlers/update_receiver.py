@@ -12,8 +12,8 @@ from concurrent.futures import Executor
 
 from umbel.aggregation.spooled_sum import SpoolError
 from umbel.core.global_model import Arrival
-from umbel.masking.training import MASKED
 from umbel.rounds import events as ev
+from umbel.secure_aggregation.training import MASKED
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.uploads import TRY_AGAIN, IncomingUpdate, NothingHeld, Upload, Uploads

@@ -13,12 +13,12 @@ from umbel.common.failure import CODE, DATA, POLICY, Failure
 from umbel.core.questions.answering import QUESTION_FAILED, Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.core.questions.engine import QuestionEngine
-from umbel.masking.answers import AnswerSum, subject_of
-from umbel.masking.server_sum import SumStage
 from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
 from umbel.rounds.view import View
 from umbel.sdk.questions import Refusal
+from umbel.secure_aggregation.answers import AnswerSum, subject_of
+from umbel.secure_aggregation.server_sum import SumStage
 from umbel.server import messages
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.telemetry.silo_table import QUESTION

@@ -13,10 +13,10 @@ from typing import Any
 
 from umbel.core.questions.engine import QuestionEngine
 from umbel.job import FederatedJob
-from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.sdk.questions import RESULT_FILE
+from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server.control import OperatorControl
 from umbel.server.handlers import handover
 from umbel.server.handlers.sessions import Sessions

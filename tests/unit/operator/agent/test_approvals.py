@@ -23,9 +23,9 @@ from umbel_operator.agent.approvals.answers import ApprovalAnswer, answered, ans
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import read_requests, request_of, requests_text
 from umbel_operator.agent.approvals.store import Documents, FolderStore
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.policy import Decision, decide
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.cli.at_silo.agent import agent
 from umbel_operator.kube import ApiError
 

@@ -29,6 +29,9 @@ from umbel_operator.agent import worker
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
+from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit.store import RecordFolder
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.local.directory import StateDirectory
@@ -36,9 +39,6 @@ from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.lifecycle import rounds_sent
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
-from umbel_operator.agent.record import chain, entries, writer
-from umbel_operator.agent.record.store import RecordFolder
-from umbel_operator.agent.record.writer import AuditRecord
 
 
 @pytest.fixture(autouse=True)

@@ -17,7 +17,7 @@ from umbel_operator.agent import credentials, heartbeat
 from umbel_operator.agent.join.decisions import HubMembership
 from umbel_operator.agent.upkeep import check
 from umbel_operator.kube import FEDERATED_CLIENT, ApiError, Kube
-from umbel_operator.kube.access import Access, AccessError
+from umbel_operator.kube.kubeconfig import Access, AccessError
 
 HERE = "clients"
 KUBECONFIG = credentials.written(Access("https://hub.example.org:6443", None, "t", namespace="umbel-silo-hospital-a"))

@@ -13,7 +13,7 @@ import yaml
 
 from umbel_operator.agent import credentials
 from umbel_operator.agent.credentials import HubCredentials
-from umbel_operator.kube.access import Access, AccessError, kubeconfig
+from umbel_operator.kube.kubeconfig import Access, AccessError, kubeconfig
 
 NOW = 1_800_000_000
 

@@ -17,16 +17,16 @@ from umbel_operator.agent.approvals.answers import read_answers
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import read_requests, request_of, requests_text
 from umbel_operator.agent.approvals.store import ConfigMapStore, Documents, FolderStore, stores_of
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.selection import OpenBackend
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.plan import ClientPlan
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.cli.at_silo.agent import agent
 from umbel_operator.kube import ApiError, Kube
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 
 from .silo import federated_client, site_file
 

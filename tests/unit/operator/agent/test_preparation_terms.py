@@ -13,11 +13,11 @@ from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.preparation import USUAL_APP
 from umbel.privacy.terms import NoiseTerms
 from umbel.tables.settings import TableSettings
+from umbel_operator.agent.approval_page.protection import leaving
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.approvals.series import obstacle
 from umbel_operator.agent.policy import decide
-from umbel_operator.agent.summary.protection import leaving
 
 USUAL = {**USUAL_APP, "scaling": True, "silos": ["a", "b", "c"]}
 

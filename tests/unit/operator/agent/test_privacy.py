@@ -27,6 +27,8 @@ from umbel.wire.pki import Authority, silo_id
 from umbel_operator.agent import client_variables, federatedclient, identity
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import client_of, request_of
+from umbel_operator.agent.audit.store import RecordFolder
+from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.local import actions
 from umbel_operator.agent.backends.local.directory import StateDirectory
@@ -36,11 +38,9 @@ from umbel_operator.agent.plan import Clocks
 from umbel_operator.agent.policy import decide
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.ledger import Ledger
-from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.reconcile import reconcile
-from umbel_operator.agent.record.store import RecordFolder
-from umbel_operator.agent.record.writer import AuditRecord
+from umbel_operator.agent.settings.privacy import DatasetBudget
 from umbel_operator.agent.settings.site import SiteError, parse
 from umbel_operator.cli.at_silo.agent import agent
 

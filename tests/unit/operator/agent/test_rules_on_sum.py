@@ -10,14 +10,14 @@ import pytest
 from unit.operator.agent.silo import client, site_file
 from unit.operator.agent.test_privacy import MASKED, PLAIN, policy
 
-from umbel.client.session import RefusedError
+from umbel.client.reconnect_loop import RefusedError
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context
 from umbel.wire import umbel_pb2 as pb
+from umbel_operator.agent.approval_page.protection import leaving
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.policy import decide
-from umbel_operator.agent.summary.protection import leaving
 
 ALLOWED = {"allowRulesOnSum": True}
 

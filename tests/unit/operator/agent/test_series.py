@@ -21,7 +21,7 @@ from umbel_operator.agent import worker
 from umbel_operator.agent.approvals import counting, store
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
 from umbel_operator.agent.approvals.series import JobSeries, read_series, series_text
-from umbel_operator.agent.record import writer
+from umbel_operator.agent.audit import writer
 from umbel_operator.cli.at_silo.agent_audit import user_name
 
 ALLOWED, PENDING = "PolicyAllows", "ApprovalPending"

@@ -17,12 +17,12 @@ from unit.operator.agent.test_privacy import BUDGET, MASKED, Silo, noisy
 from umbel.errors import CliError
 from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms
+from umbel_operator.agent.approval_page.parts import JobSummary
+from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of, requests_text
+from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.audit.store import RecordFolder
 from umbel_operator.agent.policy import Decision
-from umbel_operator.agent.record import entries, writer
-from umbel_operator.agent.record.store import RecordFolder
-from umbel_operator.agent.summary.parts import JobSummary
-from umbel_operator.agent.summary.sections import JobAtSilo, sections
 from umbel_operator.cli.at_silo.agent import agent
 
 HOSTILE = '</code><script>alert(1)</script><img src="//elsewhere">\u202e\x1b[2J'

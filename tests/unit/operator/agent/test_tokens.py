@@ -16,7 +16,7 @@ from unit.operator.agent.test_credentials import token, write
 from umbel_operator import kube
 from umbel_operator.agent import worker
 from umbel_operator.agent.join.decisions import Removed
-from umbel_operator.kube.access import kubeconfig
+from umbel_operator.kube.kubeconfig import kubeconfig
 
 
 @pytest.fixture(autouse=True)

@@ -11,9 +11,9 @@ from unit.operator.agent.silo import UID, ended, pod, site_file
 from unit.operator.api_fake import Api
 
 from umbel_operator import kube
+from umbel_operator.agent.audit import chain, writer
+from umbel_operator.agent.audit.store import RecordSecrets
 from umbel_operator.agent.federatedclient import CLIENT, HUB, SILO
-from umbel_operator.agent.record import chain, writer
-from umbel_operator.agent.record.store import RecordSecrets
 from umbel_operator.agent.upkeep import uninstall
 
 HERE = "clients"

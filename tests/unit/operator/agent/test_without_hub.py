@@ -17,9 +17,9 @@ from umbel_operator.agent.approvals.answers import ApprovalAnswer, answers_text
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.approvals.store import FolderStore
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.metrics import AgentMetrics
-from umbel_operator.agent.record.log import Audit
 from umbel_operator.agent.worker import AgentContext
 
 MANUAL = {**UNASKED, "approval": "Manual", "images": ["registry.example.org/acme/*"]}

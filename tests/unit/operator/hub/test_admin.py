@@ -14,7 +14,7 @@ import pytest
 from umbel.server import endpoints
 from umbel.wire import pki
 from umbel_operator.hub.admin import Admin, Unreachable
-from umbel_operator.hub.planning.observed import ServerTerms
+from umbel_operator.hub.observed import ServerTerms
 
 DOMAIN = "umbel.local"
 OWN = {"a": {"rate": 0.1}}

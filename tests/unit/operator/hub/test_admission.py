@@ -6,7 +6,7 @@ import pytest
 from manifests import silo_entries
 
 from umbel_operator.conditions import timestamp
-from umbel_operator.hub.planning.observed import SiloState
+from umbel_operator.hub.observed import SiloState
 
 from .world import NOW, SILOS, World
 

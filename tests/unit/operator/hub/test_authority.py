@@ -14,7 +14,7 @@ from cryptography.x509.oid import NameOID
 
 from umbel.wire import pki
 from umbel_operator.hub.ca.signing import CA_SECRET, HubCA, load_or_create
-from umbel_operator.hub.planning.observed import TlsFiles
+from umbel_operator.hub.observed import TlsFiles
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import ApiError
 

@@ -11,9 +11,9 @@ from umbel.job import FederatedJob, parse, resolve
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.manifests import server
 from umbel_operator.hub.manifests.common import JobIdentity
+from umbel_operator.hub.observed import Observed
 from umbel_operator.hub.planning.endpoint import endpoint
 from umbel_operator.hub.planning.nodes import addresses
-from umbel_operator.hub.planning.observed import Observed
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.names import SERVER_ADDRESS
 

@@ -11,8 +11,8 @@ import pytest
 from umbel_operator.hub.cache.staleness import Stale
 from umbel_operator.hub.control.controller import JobController
 from umbel_operator.hub.control.loop import JobLoop
-from umbel_operator.hub.planning import timing
-from umbel_operator.hub.planning.observed import Observed
+from umbel_operator.hub.observed import Observed
+from umbel_operator.hub.planning import requeue_intervals
 from umbel_operator.hub.planning.plan import JobPlan, SetStatus
 
 
@@ -88,11 +88,14 @@ def slow(context: Any, at_once: list[int], *, answers: bool) -> JobLoop:
 
 
 async def test_few_passes_use_the_api_server_at_once() -> None:
-    context, at_once = SimpleNamespace(reconciles=asyncio.Semaphore(timing.RECONCILES_AT_ONCE), polled=set()), [0, 0]
-    loops = [slow(context, at_once, answers=True) for _ in range(10 * timing.RECONCILES_AT_ONCE)]
+    context, at_once = (
+        SimpleNamespace(reconciles=asyncio.Semaphore(requeue_intervals.RECONCILES_AT_ONCE), polled=set()),
+        [0, 0],
+    )
+    loops = [slow(context, at_once, answers=True) for _ in range(10 * requeue_intervals.RECONCILES_AT_ONCE)]
     async with asyncio.timeout(10):
         await asyncio.gather(*(loop._reconcile_once() for loop in loops))
-    assert at_once == [0, timing.RECONCILES_AT_ONCE]
+    assert at_once == [0, requeue_intervals.RECONCILES_AT_ONCE]
 
 
 async def test_a_pass_that_waits_for_a_server_holds_up_no_other() -> None:

@@ -16,9 +16,9 @@ from umbel_operator.hub.cache.trim import trimmed
 from umbel_operator.hub.control import controller, loop
 from umbel_operator.hub.control.loop import JobLoop
 from umbel_operator.hub.control.turn_queue import TurnQueue
-from umbel_operator.hub.planning.observed import Key, Object, Observed, key
+from umbel_operator.hub.observed import Key, Object, Observed, key
 from umbel_operator.hub.planning.plan import REST_SECONDS, JobPlan
-from umbel_operator.hub.planning.timing import ADDRESS_SECONDS, NO_POD_SECONDS, POD_SECONDS, READ_SECONDS
+from umbel_operator.hub.planning.requeue_intervals import ADDRESS_SECONDS, NO_POD_SECONDS, POD_SECONDS, READ_SECONDS
 
 CONFIG = {
     "apiVersion": "v1",

@@ -12,7 +12,7 @@ from umbel_operator.hub.control import kopf_runner, orphans
 from umbel_operator.hub.main import serve
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.kube import ApiError, Object
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 
 
 class Api:

@@ -14,7 +14,7 @@ from umbel_operator import client_schema, names
 from umbel_operator.digest import stamped, unless_made_earlier
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import JobIdentity, resolved_manifest
-from umbel_operator.hub.planning.observed import TlsFiles
+from umbel_operator.hub.observed import TlsFiles
 from umbel_operator.hub.settings import ServerSettings
 
 JOB = JobIdentity("digits", "default", UID)

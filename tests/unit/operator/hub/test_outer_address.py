@@ -19,7 +19,7 @@ from umbel_operator.cli.ca_option import read_ca_bundle
 from umbel_operator.hub.join import address
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.settings import HubSettings
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 
 OUTER = "https://api.example.org"
 

@@ -11,7 +11,7 @@ from unit.operator.hub.world import NOW, World, federated_job
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.cache.staleness import Stale
 from umbel_operator.hub.control.reader import ApiReader
-from umbel_operator.hub.planning.observed import Observed
+from umbel_operator.hub.observed import Observed
 from umbel_operator.kube import ApiError
 
 FORBIDDEN = 'pods "digits-server-0" is forbidden: exceeded quota: small'

@@ -8,7 +8,7 @@ import pytest
 from unit.operator.hub.world import SILOS, World, started
 
 from umbel_operator import names
-from umbel_operator.hub.planning.observed import SiloState
+from umbel_operator.hub.observed import SiloState
 from umbel_operator.hub.planning.plan import Delete, SendTerms
 
 MISSING = "hospital-b"

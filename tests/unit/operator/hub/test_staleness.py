@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from umbel_operator.hub.cache.staleness import ClientName, Stale, Staleness
-from umbel_operator.hub.planning.timing import ReadIntervals
+from umbel_operator.hub.planning.requeue_intervals import ReadIntervals
 
 A, B = ("umbel-silo-a", "job-a"), ("umbel-silo-b", "job-b")
 NOTHING = Stale(False, False, frozenset())

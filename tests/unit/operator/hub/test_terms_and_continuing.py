@@ -12,7 +12,7 @@ from umbel.manifest import strategies
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.privacy.terms import contradictions
-from umbel_operator.hub.planning.observed import Observed
+from umbel_operator.hub.observed import Observed
 
 from . import world as hub
 from .world import NOW, SILOS, World, federated_job, started

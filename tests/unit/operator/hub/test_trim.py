@@ -6,7 +6,7 @@ from typing import Any
 
 from umbel_operator.digest import same, stamped
 from umbel_operator.hub.cache.trim import trimmed, with_settled
-from umbel_operator.hub.planning.observed import Observed, key
+from umbel_operator.hub.observed import Observed, key
 
 WANTED: dict[str, Any] = {
     "apiVersion": "v1",

@@ -14,8 +14,7 @@ from umbel_operator.conditions import timestamp
 from umbel_operator.digest import AppliedDigest, stored
 from umbel_operator.hub.admin import READ
 from umbel_operator.hub.cache.trim import compressed, decompressed, trimmed
-from umbel_operator.hub.planning import server_pod
-from umbel_operator.hub.planning.observed import (
+from umbel_operator.hub.observed import (
     Observed,
     ServerAnswer,
     ServerTerms,
@@ -24,6 +23,7 @@ from umbel_operator.hub.planning.observed import (
     WriteFailure,
     key,
 )
+from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.ownership import Occupant
 from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, RecordEvent, SendTerms, SetStatus
 from umbel_operator.hub.planning.reconcile import reconcile

@@ -14,7 +14,7 @@ from umbel.wire.pki import new_request
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.admin import Unreachable
-from umbel_operator.hub.planning.observed import ServerTerms
+from umbel_operator.hub.observed import ServerTerms
 from umbel_operator.kube import Object
 
 from .api import Server as Api

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
-from umbel_operator.hub.planning.observed import ServerTerms
+from umbel_operator.hub.observed import ServerTerms
 from umbel_operator.kube import Object
 
 from .api import Server as Api

@@ -21,7 +21,7 @@ from umbel_operator.agent.join.decisions import HubMembership, JoinError
 from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.upkeep import check
 from umbel_operator.cli.at_silo.agent_check import check_command
-from umbel_operator.kube.access import Access
+from umbel_operator.kube.kubeconfig import Access
 
 SILO = site_file().silo
 NEW = joining.Bundle(SILO, "wss://hub.example.org", "umbel.local", AUTHORITY.bundle.decode(), "new", "2030-01-01")

@@ -16,13 +16,13 @@ from unit.operator.tunnel.entrance import LOCAL, SERVER, Hub, serving
 
 from umbel.errors import CliError
 from umbel_operator import names
+from umbel_operator.agent.approval_page import sections
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects
 from umbel_operator.agent.outlet.forwarding import OutletServer
 from umbel_operator.agent.outlet.routes import RouteAddress, Routes, routes_of_pods
 from umbel_operator.agent.policy import decide
-from umbel_operator.agent.summary import sections
 
 OTHER = "other.default.umbel.internal"
 SERVICE = {"spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 8443}], "selector": {"name": "outlet"}}}

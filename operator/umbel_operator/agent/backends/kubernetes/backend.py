@@ -28,7 +28,7 @@ from umbel_operator.agent.federatedclient import (
 from umbel_operator.agent.plan import ClientPlan, Object
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
-from umbel_operator.kube.access import AccessError
+from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER, short_hash
 
 KINDS = {kind.kind: kind for kind in (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK_POLICY, kube.PVC, kube.POD)}

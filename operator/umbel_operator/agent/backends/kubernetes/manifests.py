@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from umbel.common.script_command import as_it_runs
 from umbel.wire import address, proxies
-from umbel_operator import restricted
+from umbel_operator import pod_security
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import allocation, pod_resources
 from umbel_operator.agent.backends.kubernetes import datasets
@@ -170,7 +170,7 @@ def deployment(client: FederatedClient, site: SiteFile, namespace: str, server: 
                 "revisionHistoryLimit": 0,
                 "strategy": {"type": "Recreate"},
                 "selector": {"matchLabels": {CLIENT: client.name}},
-                "template": restricted.template(of_pod, _pod(client, site, server), fixed_user=site.pods.fixed_user),
+                "template": pod_security.template(of_pod, _pod(client, site, server), fixed_user=site.pods.fixed_user),
             },
         }
     )

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from umbel_operator import restricted
+from umbel_operator import pod_security
 
 Object = dict[str, Any]
 
@@ -79,7 +79,7 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
                 group: {name: amount for name, amount in amounts.items() if "/" not in name}
                 for group, amounts in client["resources"].items()
             },
-            "securityContext": restricted.container(),
+            "securityContext": pod_security.container(),
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "volumeMounts": [
                 {"name": volume, "mountPath": f"{VOLUMES}/{volume}", "readOnly": True} for volume in dict(parts)

@@ -1,7 +1,6 @@
 """Runs clients as jobs of a Slurm cluster. The agent runs on a login node as an ordinary user, and its state directory
 is visible on the compute nodes.
 
-settings      the section `slurm` of the site file
 slurm_client  one client, and the actions that it needs: pure
 jobs          the jobs of all clients at the scheduler: pure
 job           a client's batch script and its options: pure

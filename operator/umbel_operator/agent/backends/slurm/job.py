@@ -15,10 +15,10 @@ from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
-from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.slurm import SlurmSettings
 
 MIB = 1 << 20
 

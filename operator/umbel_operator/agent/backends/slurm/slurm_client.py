@@ -33,12 +33,12 @@ from umbel_operator.agent.backends.slurm.scheduler.job_status import (
     lost,
     unasked_status,
 )
-from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import FINISHED
 from umbel_operator.agent.managed_client import Diagnosis, failed, not_ready, ready, without_gpu
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.slurm import SlurmSettings
 from umbel_operator.names import short_hash
 
 RUNNING = "Running"

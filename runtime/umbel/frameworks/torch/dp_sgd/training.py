@@ -19,8 +19,8 @@ from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, ByExample
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
-from umbel.privacy.budget import Allowance
 from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, passes_of
 

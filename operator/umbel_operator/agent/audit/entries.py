@@ -1,0 +1,136 @@
+"""What the entries of the audit record say about jobs and ledgers. Pure.
+
+Each entry has a subject, such as one client or one debit. It is stored only if it differs from the last entry about
+that subject, so that neither a reconcile nor a restart repeats anything.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import asdict
+from typing import Any
+
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.approvals.series import JobSeries, job_key
+from umbel_operator.agent.audit.chain import Entry
+from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
+from umbel_operator.agent.settings.site import SiteFile
+
+ALLOWED = "allowed"
+REFUSED = "refused"
+GONE = "gone"
+ENDED = "ended"
+OPENED = "opened"
+DEBITED = "debited"
+STOPPED = "stopped"
+COUNTED = "counted"
+REVOKED = "revoked"
+UNKNOWN = "unknown"
+LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
+
+Subject = tuple[object, ...]
+
+
+def subject_of(entry: Entry) -> Subject:
+    if entry["audit"] in (ALLOWED, REFUSED, GONE):
+        return "client", entry.get("name")
+    return entry["audit"], *(entry.get(name) for name in ("name", "uid", "ledger", "series", "key"))
+
+
+def decided(
+    request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, site: SiteFile | None = None
+) -> Entry:
+    """The submitter is the hub's claim, which the silo cannot check. ``site``: it may run other code than the
+    image's, and has two settings that the client follows beside the job's terms."""
+    event = ALLOWED if decision.allowed else REFUSED
+    entry: Entry = {"audit": event, "reason": decision.reason, "detail": decision.detail}
+    asked = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
+    entry |= {**asked, "fingerprint": request.fingerprint, "submitter_claimed_by_hub": request.submitter or UNKNOWN}
+    if request.terms:
+        entry["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest()
+        entry |= {"terms": request.terms} if len(request.terms) <= LONGEST_TERMS else {}
+        if site is not None:
+            privacy = site.policy.privacy
+            entry |= {"declared_loss": privacy.declared_loss, "allow_old_encoding": privacy.allow_old_encoding}
+    if site is not None and site.local_code:
+        entry["local_code"] = list(site.local_code)
+    return entry if answer is None else {**entry, "answer": asdict(answer)}
+
+
+def counted(request: ApprovalRequest, series: JobSeries) -> Entry:
+    """Gives a job one of the places in a series. It keeps that place also after the series' last day."""
+    place = {"series": series.name, "key": job_key(request), "limits": series.limits}
+    return {"audit": COUNTED, **_job(request.stored()), **place}
+
+
+def revoked(series: JobSeries, by: str) -> Entry:
+    return {"audit": REVOKED, "series": series.name, "by": by}
+
+
+def counted_jobs(entries: Iterable[Entry], series: JobSeries) -> set[str]:
+    """Returns the `job_key` of each job that has a place in the series."""
+    return {entry["key"] for entry in entries if entry["audit"] == COUNTED and entry["series"] == series.name}
+
+
+def ended(job: Mapping[str, Any], final_round: int | None = None, rounds_sent: str | None = None) -> Entry:
+    """``job``: a stored request, or an entry about it. ``rounds_sent``: see `ManagedClient.rounds_sent`."""
+    rounds = UNKNOWN if rounds_sent is None else rounds_sent or "none"
+    return {"audit": ENDED, **_job(job), "final_round": final_round, "rounds_sent": rounds}
+
+
+def without_end(entries: Iterable[Entry], name: str) -> list[Entry]:
+    """Returns the last ``allowed`` entry of each job under a FederatedClient's name that is neither ended nor gone."""
+    allowed = {}
+    over = set()
+    for entry in (entry for entry in entries if entry.get("name") == name):
+        if entry["audit"] == ALLOWED:
+            allowed[entry.get("uid")] = entry
+        elif entry["audit"] == ENDED:
+            over.add(entry["uid"])
+        elif entry["audit"] == GONE:
+            allowed.clear()
+    return [entry for uid, entry in allowed.items() if uid not in over]
+
+
+def _job(fields: Mapping[str, Any]) -> Entry:
+    return {name: fields.get(name, "") for name in ("name", "namespace", "job", "uid", "dataset")}
+
+
+def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:
+    """``name``: that of the FederatedClient. ``rounds_by_job``: see `ManagedClient.rounds_until_stopped`."""
+    for uid, rounds in rounds_by_job.items():
+        yield {"audit": STOPPED, "name": name, "uid": uid, "rounds_sent": rounds or "none"}
+
+
+def of_ledgers(grants: Grants) -> Iterator[Entry]:
+    """Yields entries from which `recorded_ledgers` makes the same ledgers again."""
+    for name, ledger in grants.ledgers.items():
+        yield {"audit": OPENED, "ledger": name, "order": ledger.order}
+        for key, debit in ledger.debits.items():
+            yield {"audit": DEBITED, "ledger": name, "order": ledger.order, "key": key, "debit": debit.model_dump()}
+
+
+def recorded_ledgers(entries: Iterable[Entry]) -> dict[str, Ledger]:
+    """Costs at different orders cannot be added, so a ledger that was opened again at another order starts there."""
+    ledgers: dict[str, Ledger] = {}
+    for entry in entries:
+        if entry["audit"] not in (OPENED, DEBITED):
+            continue
+        name = entry["ledger"]
+        if name not in ledgers or ledgers[name].order != entry["order"]:
+            ledgers[name] = Ledger(order=entry["order"])
+        if entry["audit"] == DEBITED:
+            ledgers[name].debits[entry["key"]] = Debit.model_validate(entry["debit"])
+    return ledgers
+
+
+def completed(grants: Grants, entries: Iterable[Entry]) -> Grants:
+    """Adds the recorded debits that a ledger lacks, as after it was restored from an older backup."""
+    for name, recorded in recorded_ledgers(entries).items():
+        ledger = grants.ledgers.get(name)
+        if ledger is not None and ledger.order == recorded.order:
+            grants = grants.with_ledger(name, Ledger(order=ledger.order, debits=recorded.debits | ledger.debits))
+    return grants

@@ -1,1 +1,0 @@
-"""The silo's audit record: entries that are chained by hashes, and outlive jobs, pods and the agent."""

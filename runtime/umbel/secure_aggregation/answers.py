@@ -1,0 +1,73 @@
+"""Secure aggregation of the answers to a question. It needs every silo, so no dropout is ever recovered."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+
+import numpy as np
+
+from umbel.aggregation.fixed_point import FLOAT, INTEGER, LIMB_BITS, LIMBS, Form, FormEntry
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.collected_answers import CollectedAnswers
+from umbel.privacy.endorsement import framed
+from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
+from umbel.secure_aggregation.server_sum import ServerSum
+from umbel.secure_aggregation.silo import ANSWERS, MaskingSilo, OpenSum, Token
+from umbel.wire import umbel_pb2 as pb
+
+CHECKSUM = FormEntry("", INTEGER, ())  # the last entry in the form of a masked answer
+
+
+def subject_of(name: str, payload: bytes) -> bytes:
+    return hashlib.sha256(framed(name, payload)).digest()
+
+
+def long_numbers(form: Form) -> list[LongNumbers]:
+    """Returns where an answer has its floats."""
+    runs = []
+    start = 0
+    for entry in form.entries:
+        if entry.type == FLOAT:
+            runs.append(LongNumbers(start, entry.words // LIMBS, LIMBS, LIMB_BITS, LimbOrder.BY_LIMB))
+        start += entry.words
+    return runs
+
+
+def masked_answer(silo: MaskingSilo, held: OpenSum, subject: bytes, answer: Answer) -> Answer:
+    """Raises Objection."""
+    blocks = silo.mask(held, subject, lambda: iter([answer.words.copy()]), long_numbers(answer.form))
+    return Answer(Form((*answer.form.entries, CHECKSUM)), np.concatenate(list(blocks())))
+
+
+class AnswerSum(ServerSum):
+    """The server's secure sum of the answers to one question.
+
+    ``patience``: the question's timeout, after which its attempt is abandoned anyway.
+    """
+
+    def __init__(
+        self,
+        uid: str,
+        token: Token,
+        subject: bytes,
+        silos: Iterable[str],
+        send: Callable[[str, pb.SumStep], None],
+        now: float,
+        patience: float,
+    ) -> None:
+        (epoch, number, attempt) = token
+        cohort = dict.fromkeys(silos, 0)
+        context = pb.SumContext(kind=ANSWERS, job_uid=uid, epoch=epoch, round=number, attempt=attempt, subject=subject)
+        context.threshold = len(cohort)
+        context.carries = True
+        context.cohort.update(cohort)
+        super().__init__(context, send, now, patience)
+
+    def unmasked(self, tally: CollectedAnswers) -> bool:
+        """Replaces the tally's masked sum. False: it is wrong."""
+        total = tally.total()
+        if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words, long_numbers(total.form)):
+            return False
+        tally.replace(Answer(Form(total.form.entries[:-1]), total.words[:-1]))
+        return True

@@ -1,0 +1,104 @@
+"""Sums the silos' masked metrics. Each silo sends a vector of 64-bit words, in chunks inside SumStep messages."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+
+import numpy as np
+
+from umbel.aggregation.release import Reducer
+from umbel.job import FederatedJob
+from umbel.privacy.terms import JobTerms
+from umbel.secure_aggregation import census
+from umbel.secure_aggregation.metric_words import MetricWords
+from umbel.secure_aggregation.server_sum import ServerSum, SumStage
+from umbel.wire import umbel_pb2 as pb
+
+
+class MetricSum(ServerSum):
+    """The server's secure sum of the metrics of one training or evaluation.
+
+    With its key shares, each silo sends a masked list of the metrics that it has (see `census`). The masks of these
+    lists cancel only if all arrive. So if a silo drops out between keys and shares, the sum begins again without it.
+    """
+
+    def __init__(
+        self,
+        job: FederatedJob,
+        context: pb.SumContext,
+        send: Callable[[str, pb.SumStep], None],
+        now: float,
+        wait: float,
+    ) -> None:
+        super().__init__(context, send, now, wait)
+        self._names = JobTerms.of(job).sent_metrics
+        self._min_cohort = job.spec.privacy.min_cohort
+        self._layout: MetricWords | None = None
+        self._total = np.zeros(0, np.uint64)
+        self._arriving: dict[str, bytearray] = {}
+        self._summed: set[str] = set()
+        self.tick(now)
+
+    def take(self, silo: str, step: pb.SumStep, now: float) -> None:
+        if step.WhichOneof("step") == "words" and self.collects_from(silo) and silo not in self._summed:
+            self._take_words(silo, step.words)
+        elif step.WhichOneof("step") == "shares" and self.context.census and self.stage is SumStage.SHARES:
+            self._take_entry(silo, step.census.get(silo, b""))
+        super().take(silo, step, now)
+
+    def _take_entry(self, silo: str, entry: bytes) -> None:
+        if silo in self.present and len(entry) == census.entry_bytes(self._names):
+            self.census[silo] = entry
+        else:
+            self.drop([silo])
+
+    def _next(self, now: float) -> None:
+        some_dropped_out = self.present != self.keys.keys()
+        if self.context.census and self.stage is SumStage.SHARES and some_dropped_out:
+            self._restart_without_dropouts(now)
+        else:
+            super()._next(now)
+
+    def _restart_without_dropouts(self, now: float) -> None:
+        context = copy.copy(self.context)
+        for silo in self.context.cohort.keys() - self.present:
+            del context.cohort[silo]
+        self._start(context, now)
+
+    def _take_words(self, silo: str, words: pb.Words) -> None:
+        data = self._arriving.setdefault(silo, bytearray())
+        if words.offset == len(data) and len(data) + len(words.data) <= self._total.nbytes:
+            data += words.data
+        if len(data) == self._total.nbytes:
+            self._total += np.frombuffer(self._arriving.pop(silo), np.uint64)
+            self._summed.add(silo)
+
+    def tick(self, now: float) -> None:
+        if self.stage is SumStage.KEYS:
+            self._keep_to_earlier_survivors()
+        super().tick(now)
+        if self.stage is not SumStage.COLLECTING:
+            return
+        if self._layout is None:
+            entries = self.census.values() if self.context.census else None
+            self._layout = MetricWords(self.keys, self._names, self.context.threshold, self._min_cohort, entries)
+            self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
+            self.deadline = now + self._patience
+        if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
+            self.close(self._summed, now)
+
+    def _keep_to_earlier_survivors(self) -> None:
+        for keys in list(self.keys.values()):
+            earlier_survivors = keys.bound
+            if earlier_survivors:
+                self.drop(self.present.difference(earlier_survivors))
+
+    def result(self, into: Reducer) -> dict[str, int] | None:
+        """Fills ``into``, and returns the number of silos behind each metric; None if there is no sum."""
+        layout = self._layout
+        if self.stage is not SumStage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
+            return None
+        if not layout.decode(self._total[:-1], len(self.survivors), into):
+            return None
+        return {name: into.sums[name].members for name in self._names}

@@ -1,0 +1,126 @@
+"""What a silo sends without a mask does not show which metrics it has, nor their sizes."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import numpy as np
+import pytest
+from reference import problem
+from reference.cases import Case
+from reference.masked import MaskedDeployment
+
+import umbel
+from umbel.aggregation.release import Reducer
+from umbel.secure_aggregation import census
+from umbel.secure_aggregation.census import Tally
+from umbel.secure_aggregation.silo import PendingMetrics
+from umbel.wire import umbel_pb2 as pb
+
+from .test_lying_server import MODEL, PINS, SILOS, Silo, all_keys
+
+KIND = pb.SumContext.EVALUATION_METRICS
+
+
+def reducer(**values: float) -> Reducer:
+    own = Reducer(dict.fromkeys(values, (-math.inf, math.inf)))
+    own.add(50, values)
+    return own
+
+
+def counted(*values: float) -> dict[str, Tally]:
+    return census.count([census.entry_of(census.shapes_of(reducer(m=it)), ["m"]).tobytes() for it in values], ["m"])
+
+
+def test_the_entries_add_up_to_the_number_of_silos_the_kind_and_the_largest_size() -> None:
+    f1 = [umbel.metrics.f1([0, top], [0, 1], "macro") for top in (1, 40, 17)]
+    assert counted(*f1, math.nan) == {"m": Tally(3, "f1:macro", 64)}
+    assert counted(umbel.metrics.f1([1023], [0], "macro")) == {"m": Tally(1, "f1:macro", 1024)}
+    assert counted(umbel.metrics.auc([0, 1], [0.2, 1e12])) == {"m": Tally(1, "auc", 2**17)}
+    longest = umbel.metrics.average_precision([0, 1], np.full((2, 100), 0.01), "weighted")
+    assert counted(*[longest] * 128) == {"m": Tally(128, "average_precision:weighted:100", 100 * 2**15)}
+    assert counted(0.5, 2.0, umbel.metrics.mean([])) == {"m": Tally(2, "")}
+    assert counted(math.nan, math.inf) == {}
+
+
+def test_kinds_that_differ_are_not_taken_for_the_one_between_them() -> None:
+    assert counted(*(umbel.metrics.f1([0, 1, 2], [0, 1, 2], label) for label in (0, 2))) == {"m": Tally(2, None)}
+
+
+def measuring(losses: dict[str, float], **options) -> dict[str, Silo]:
+    silos = {name: Silo(name, **options) for name in SILOS}
+    for name, silo in silos.items():
+        silo.part.measured[KIND] = PendingMetrics((0, 1, 0), MODEL, reducer(loss=losses.get(name, math.nan)))
+    return silos
+
+
+def begin(*, with_census: bool = True) -> bytes:
+    named = {"job_uid": "uid", "round": 1, "threshold": 4, "cohort": dict.fromkeys(SILOS, 0), "subject": MODEL}
+    return pb.SumContext(kind=KIND, carries=True, census=with_census, **named).SerializeToString()
+
+
+def shared(silos: dict[str, Silo]) -> tuple[pb.AllKeys, pb.BySilo, dict[str, bytes]]:
+    """Returns the keys, the shares for the silo a, and the entries."""
+    keys = all_keys(silos, begin())
+    steps = {name: silo.tell(all_keys=keys) for name, silo in silos.items()}
+    for_a = pb.BySilo(of={name: step.shares.of["a"] for name, step in steps.items() if name != "a"})
+    return keys, for_a, {name: step.census[name] for name, step in steps.items()}
+
+
+def test_the_server_learns_how_many_have_a_metric_and_not_who() -> None:
+    keys, _, entries = shared(measuring(dict.fromkeys("abcde", 1.0)))
+    assert not any(pb.SiloKeys.FromString(signed.keys).metrics for signed in keys.of.values())
+    assert {len(entry) for entry in entries.values()} == {104}
+    assert min(np.frombuffer(entry, np.uint64).min() for entry in entries.values()) > 2**20
+    assert census.count(entries.values(), ["loss"]) == {"loss": Tally(5, "")}
+
+
+@pytest.mark.parametrize(("having", "words"), [("a", 4 + 1), ("abcde", 4 + 45 + 1)])
+def test_a_value_is_sent_only_if_enough_silos_have_the_metric(having: str, words: int) -> None:
+    silos = measuring(dict.fromkeys(having, 1.0))
+    _, shares, entries = shared(silos)
+    assert len(silos["a"].tell(your_shares=shares, census=entries).words.data) == 8 * words
+
+
+@pytest.mark.parametrize("lie", ["another count", "no entry", "no silo"])
+def test_the_server_cannot_change_the_count(lie: str) -> None:
+    silos = measuring({"a": 1.0})
+    _, shares, entries = shared(silos)
+    entry = np.frombuffer(entries.pop("b"), np.uint64)
+    if lie == "another count":
+        entries["b"] = (entry + 4 * census.entry_of([pb.MetricShape(name="loss")], ["loss"])).tobytes()
+    if lie == "no silo":
+        del shares.of["b"]
+    assert silos["a"].tell(your_shares=shares, census=entries).out
+
+
+@pytest.mark.parametrize(("pins", "old", "lists"), [(None, False, True), (PINS, False, False), (PINS, True, True)])
+def test_a_silo_with_pins_lists_nothing_for_a_server_that_claims_to_be_old(pins, old: bool, lists: bool) -> None:
+    silo = measuring({"a": 1.0}, pins=pins, old=old)["a"]
+    step = silo.tell(begin=begin(with_census=False))
+    assert (len(pb.SiloKeys.FromString(step.keys.keys).metrics), step.out) == (lists, not lists)
+    assert "Umbel 0.3 or older" in silo.objections[0]
+
+
+class Short(Case):
+    total = 2
+
+
+@pytest.mark.parametrize("older", ["", "c"])
+def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(older: str, tmp_path: Path, monkeypatch) -> None:
+    class Mixed(MaskedDeployment):
+        def connect(self, name: str, *, restart: bool = False) -> None:
+            super().connect(name, restart=restart)
+            if name == older:
+                self.masks.joined(name, ())
+
+        def sealed(self, name: str, task: pb.Task, result):
+            if task.phase == pb.EVALUATE and name == "b":
+                result.metrics["loss"] = math.nan
+            return super().sealed(name, task, result)
+
+    monkeypatch.setattr(problem, "held_out_loss", lambda *_: 0.75)
+    (played := Mixed(Short(masks="Quorum"), tmp_path)).run()
+    assert [it["evaluate"] for it in played.board.rounds] == [{"loss": 0.75}] * 2
+    assert any(b"loss" in message for message in played.seen) == bool(older)

@@ -1,0 +1,146 @@
+"""What the server unmasks depends on the sum alone: other terms with the same weighted sum give it the same words.
+
+Each test also sums without carries, as Umbel 0.2 did, to show that it would notice a difference.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+import pytest
+from reference.cases import Case
+from reference.masked import MaskedDeployment
+from scipy.stats import chisquare
+
+import umbel
+from umbel.aggregation.fixed_point import decode, encode
+from umbel.aggregation.query import Query
+from umbel.aggregation.release import Reducer
+from umbel.job import parse, resolve
+from umbel.privacy.terms import JobTerms
+from umbel.secure_aggregation import answers, carries, exact, masks
+from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
+from umbel.secure_aggregation.census import shapes_of
+from umbel.secure_aggregation.metric_words import MetricWords
+from umbel.secure_aggregation.update_words import UpdateWords
+from umbel.tensors.layout import Layout
+from umbel.wire import umbel_pb2 as pb
+
+TERMS = JobTerms.of(resolve(parse(Case(masks="Quorum").manifest())))
+SEEDS = range(10)
+
+
+def unmasked(vectors: Sequence[Sequence[np.ndarray]], long: Sequence[LongNumbers], draw) -> bytes:
+    """Masks each silo's blocks with new keys, adds them as the server does, and returns what that unmasks."""
+    count = len(vectors)
+    own, pairs = ([draw.bytes(32) for _ in range(count)] for _ in range(2))
+    total = sum(
+        np.concatenate(
+            list(masks.masked([it.copy() for it in blocks], [(own[n], 1), (pairs[n], 1), (pairs[n - 1], -1)], long))
+        )
+        for n, blocks in enumerate(vectors)
+    )
+    assert masks.unmask(total, [(it, 1) for it in own], long)
+    return total.tobytes()
+
+
+def with_equal_sums(weights: Sequence[int], size: int, exponents: tuple[int, int], draw) -> list[np.ndarray]:
+    """Returns two sets of values, with a row for each of three silos. All are exact in float32."""
+    first, shift = draw.integers(-(2**21), 2**21, (3, size)), draw.integers(-60, 60, size)
+    second = first + np.outer([weights[1], -weights[0], 0], shift)
+    assert (np.array(weights) @ first == np.array(weights) @ second).all()
+    unit = 2.0 ** draw.integers(*exponents, size)
+    return [first * unit, second * unit]
+
+
+def check_views(terms: Sequence[Sequence[Sequence[np.ndarray]]], long: Sequence[LongNumbers], draw) -> None:
+    assert len({unmasked(it, long, draw) for it in terms}) == 1
+    assert len({unmasked(it, (), draw) for it in terms}) == 2
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(
+    ("dtype", "buffer", "exponents"),
+    [
+        ("float32", True, (-140, 100)),
+        ("float64", True, (-1070, 990)),
+        ("int64", True, (0, 20)),
+        ("float32", False, (-55, -45)),
+    ],
+)
+def test_updates(dtype: str, buffer: bool, exponents: tuple[int, int], seed: int) -> None:
+    """The weights are unequal enough for trained values to take two words, and add up to a power of two."""
+    draw, cohort = np.random.default_rng(seed), {"a": 5, "b": 4123, "c": 4064}
+    query = Query(Layout.build([("first", "float32", (3,), False), ("x", dtype, (1500,), buffer)]))
+
+    def words(silo: str, values: np.ndarray) -> UpdateWords:
+        query.up.pack({"first": np.zeros(3), "x": values.astype(dtype)}, update := query.up.empty())
+        return UpdateWords(TERMS, query, pb.SumContext(cohort=cohort), silo, pb.UpdateHeader(), lambda: [update.data])
+
+    both = [list(map(words, cohort, it)) for it in with_equal_sums(list(cohort.values()), 1500, exponents, draw)]
+    check_views([[list(it.blocks()) for it in silos] for silos in both], both[0][0].long_numbers, draw)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_metrics(seed: int) -> None:
+    draw, examples = np.random.default_rng(seed), (41, 97, 25)
+    ranges = dict.fromkeys([*(f"mean{n}" for n in range(60)), "rmse"], (-math.inf, math.inf))
+    errors = draw.integers(-(2**15), 2**15, sum(examples)) * 2.0**-6
+    both = []
+    for means in with_equal_sums(examples, 60, (-50, 10), draw):
+        own = [Reducer(ranges) for _ in examples]
+        parts = np.split(draw.permutation(errors), np.cumsum(examples)[:-1])
+        for reducer, values, part in zip(own, means, parts, strict=True):
+            rmse = umbel.metrics.rmse(np.zeros(len(part)), part)
+            reducer.add(len(part), dict(zip(ranges, [*values, rmse], strict=True)))
+        layout = MetricWords({str(n): pb.SiloKeys(metrics=shapes_of(it)) for n, it in enumerate(own)}, [*ranges], 3, 3)
+        both.append([[layout.encode(it)] for it in own])
+    check_views(both, layout.long_numbers(), draw)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_answers(seed: int) -> None:
+    draw = np.random.default_rng(seed)
+    both = with_equal_sums((1, 1, 1), 4000, (-150, 120), draw)
+    encoded = [[encode({"n": 3, "none": np.zeros(0), "x": row, "y": row[7]}, 3) for row in it] for it in both]
+    form, terms = encoded[0][0][0], [[[words] for _, words in silos] for silos in encoded]
+    check_views(terms, answers.long_numbers(form), draw)
+    total = np.frombuffer(unmasked(terms[0], answers.long_numbers(form), draw), np.uint64)
+    assert decode(form, total)["x"].tolist() == [math.fsum(it) for it in both[0].T]
+
+
+@pytest.mark.parametrize("order", LimbOrder)
+def test_a_masked_number_is_uniform_in_all_its_limbs(order: LimbOrder) -> None:
+    run, words = LongNumbers(2, 8000, 3, 4, order), np.full(24005, 2**40, np.uint64)
+    limbs = run.limbs_in(next(masks.masked([words], [(bytes(32), 1)], [run])), 0)
+    assert 0 <= limbs[:2].min() <= limbs[:2].max() < 16
+    for cells in (limbs[0] * 16 + limbs[1], (limbs[2] >> 56) + 128, limbs[2] & 255):
+        assert chisquare(np.bincount(cells, minlength=256)).pvalue > 1e-3
+
+
+def test_the_masks_of_the_most_dropouts_do_not_overflow_a_limb() -> None:
+    """63 dropouts of 128 silos leave 63 × 65 masks, which all have one sign if the dropouts' names sort first."""
+    draw, long = np.random.default_rng(0), [exact.run_of(0, 1)]
+    left = [(draw.bytes(32), 1) for _ in range(63 * 65)]
+    total = sum(
+        np.concatenate(list(masks.masked([np.zeros(exact.LIMBS, np.uint64)], left[n::65], long))) for n in range(65)
+    )
+    assert masks.unmask(total, left, long)
+    assert not total.any()
+
+
+def test_the_protocol_uses_carries_in_every_sum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen, unmask = [], masks.unmask
+
+    def watched(total, found, long) -> bool:
+        right, again = unmask(total, found, long), total.copy()
+        carries.carry(again, long)
+        seen.append(right and any(it.count for it in long) and (again == total).all())
+        return right
+
+    monkeypatch.setattr(masks, "unmask", watched)
+    MaskedDeployment(Case(masks="Everyone", buffers=True), tmp_path, total=1).run()
+    assert seen == [True] * 3  # the update, and the metrics of training and of evaluation
