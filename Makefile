@@ -194,6 +194,7 @@ bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations
 	$(PY) benchmarks/lines.py --int8
 	$(PY) benchmarks/devices.py --restart
 	$(PY) benchmarks/virtual.py
+	$(PY) benchmarks/weeks.py
 	$(PY) benchmarks/overheads.py
 	$(PY) benchmarks/analytics.py
 	$(PY) benchmarks/masks.py

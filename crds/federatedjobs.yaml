@@ -2677,12 +2677,6 @@ spec:
                     one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .quorum
-                - rule: 'has(self.graceSeconds) ? has(oldSelf.graceSeconds) && self.graceSeconds == oldSelf.graceSeconds
-                    : !has(oldSelf.graceSeconds)'
-                  message: cannot change once the job exists; apply a new job, which may continue this
-                    one with spec.continueFrom
-                  reason: FieldValueForbidden
-                  fieldPath: .graceSeconds
                 - rule: 'has(self.partialUpdates) ? has(oldSelf.partialUpdates) && self.partialUpdates
                     == oldSelf.partialUpdates : !has(oldSelf.partialUpdates)'
                   message: cannot change once the job exists; apply a new job, which may continue this
@@ -2736,30 +2730,22 @@ spec:
                     maximum: 10000
                     format: int64
                   timeoutSeconds:
-                    description: Time from the opening of a round to its deadline.
+                    description: Time from the opening of a round to its deadline. An absent silo is waited
+                      for a tenth of it. Raising it extends the open round; lowering it applies from the
+                      next one.
                     type: integer
                     minimum: 1
                     maximum: 604800
                     default: 600
                     format: int64
-                    x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot change once the job exists; apply a new job, which may continue
-                        this one with spec.continueFrom
-                      reason: FieldValueForbidden
                   gatherSeconds:
-                    description: How long a round waits for `updates` members to be available. After that
-                      it opens as soon as it has the quorum.
+                    description: 'How long a round waits for `updates` members to be available. After
+                      that it opens as soon as it has the quorum. Default: timeout/10, at least 60; 60
+                      in a pool. Unless it is set, a silo that is loading its data gets a whole timeout.'
                     type: integer
                     minimum: 0
                     maximum: 86400
-                    default: 60
                     format: int64
-                    x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot change once the job exists; apply a new job, which may continue
-                        this one with spec.continueFrom
-                      reason: FieldValueForbidden
                   graceSeconds:
                     description: 'How long before the deadline clients are told to finish. Default: timeout/10,
                       from 1 to 60.'
@@ -2895,17 +2881,12 @@ spec:
                         this one with spec.continueFrom
                       reason: FieldValueForbidden
                   timeoutSeconds:
-                    description: Time from the opening of an evaluation to its deadline.
+                    description: 'Time from the opening of an evaluation to its deadline. Default: rounds.timeoutSeconds,
+                      at least 120; 120 in a pool.'
                     type: integer
                     minimum: 1
                     maximum: 604800
-                    default: 120
                     format: int64
-                    x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot change once the job exists; apply a new job, which may continue
-                        this one with spec.continueFrom
-                      reason: FieldValueForbidden
                 default: {}
               metrics:
                 description: 'The metrics that may be released: at most 16, besides `loss`, which need

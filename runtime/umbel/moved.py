@@ -77,7 +77,7 @@ MOVED = {
     **{f"umbel.wire.{name}": f"umbel.common.processes.{name}" for name in ("child", "forks", "orphans", "spawn")},
     # Merged into their only callers after 0.4.0.
     "umbel.analytics.describe.few_values": "umbel.analytics.exact.describe",
-    "umbel.client.upload_time": "umbel.client.tasks",
+    "umbel.client.upload_time": "umbel.client.task_transfers",
     "umbel.core.receipts": "umbel.core.coordinator",
     "umbel.frameworks.common.declared_data": "umbel.frameworks.common.examples",
     "umbel.frameworks.torch.dp_sgd.noise": "umbel.frameworks.torch.dp_sgd.training",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import os
-from collections import deque
+from collections import Counter, deque
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
@@ -22,12 +22,13 @@ from reference.quadratic import Quadratic
 
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
-from umbel.client import initial, messages
+from umbel.client import initial, messages, reuse
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.loader import load_app
 from umbel.client.state import ClientFiles
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
+from umbel.client.usercode.requests import DeclinedReply
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
@@ -77,6 +78,11 @@ class SiloProcess:
         self.app, self.files = app, ClientFiles(info.state, job.uid)
         self.client = CheckedClient(self.app, info, job, self.buffers, self.files)
         self.transfer = Transfer(job, query.up, self.buffers)
+        self.last_task: pb.Task | None = None  # with ``last_outcome``: what the wire process keeps for a new attempt
+        self.last_outcome = None
+
+    def can_reuse_for(self, task: pb.Task) -> bool:
+        return self.last_task is not None and reuse.can_reuse(reuse.EarlierWork(self.last_task), task)
 
 
 class Deployment:
@@ -91,6 +97,7 @@ class Deployment:
         self.rounds: list[Round] = []
         self.broadcasts: dict[int, np.ndarray] = {}
         self.attempts: set[tuple[bool, int, int, int]] = set()
+        self.trainings: Counter[tuple[str, int]] = Counter()  # the calls of the user's code, by silo and round
         self.happened = case.event == "nothing"
         self.now, self.epoch, self.end, self.sessions = 0.0, 0, None, itertools.count(1)
         reading = case.silos if case.data or case.prepare or case.script else ""
@@ -227,12 +234,18 @@ class Deployment:
     def perform(self, action: do.SendTask, task: pb.Task, cut: int | None = None):
         silo, query = self.silos[action.silo], self.model.query
         self.attempts.add((action.evaluation, task.epoch, task.round, task.attempt))
+        if silo.can_reuse_for(task):
+            result, answer = silo.last_outcome
+            return result, replace(answer, reports=True)
+        self.trainings[action.silo, task.round] += not action.evaluation
         silo.buffers.broadcast[:] = self.broadcasts[task.model_version]
         if task.model_codec not in ("", codecs.INT4):
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
         received = problem.vector(self.layout.views(query.model_in(silo.buffers.broadcast)))
         result = self.work(silo, messages.task_request(task, buffer_values=True), cut)
-        return result, Answer(action.silo, task.model_version, cut, received)
+        silo.last_task = None if getattr(silo.app, "faulty", False) or isinstance(result, DeclinedReply) else task
+        silo.last_outcome = result, Answer(action.silo, task.model_version, cut, received)
+        return silo.last_outcome
 
     def work(self, silo: SiloProcess, assignment, cut: int | None):
         silo.app.steps_done = 0

@@ -9,6 +9,7 @@ import hashlib
 from collections import deque
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 from reference.cases import Case
@@ -107,10 +108,13 @@ class MaskedDeployment(Deployment):
         super().connect(name, restart=restart)
 
     def perform(self, action: do.SendTask, task: pb.Task, cut: int | None = None):
-        work = self.works[action.silo] = RunningTask(task, 0.0)
-        now(self.protections[action.silo].admits(work))
+        running = self.works[action.silo] = RunningTask(task, 0.0)
+        if self.silos[action.silo].can_reuse_for(task):
+            running.work.call = Mock()  # it stands for the call that has returned in an earlier attempt
+        now(self.protections[action.silo].admits(running))
+        steps = running.work.steps
         self.silos[action.silo].transfer.sha256 = self.subject(action)
-        return super().perform(action, task, cut if work.steps is None else work.steps or None)
+        return super().perform(action, task, cut if steps is None else steps or None)
 
     def sealed(self, name: str, task: pb.Task, result):
         silo, work = self.silos[name], self.works[name]

@@ -20,7 +20,7 @@ MAY_NAME_STRATEGIES = {
     "conformance/stage.py": "plays a server that sends a FedProx task",
 }
 MAY_ASK_FOR_MASKS = {
-    "masking/server_side.py": "decides for the server and the simulation",
+    "secure_aggregation/server_side.py": "decides for the server and the simulation",
     "client/protection.py": "decides for the silo, and compares the server's job with the approved terms",
     "client/masked_tasks.py": "the silo's secure implementation",
     "programs/answering_member.py": "compares the server's program with the approved terms",
@@ -76,8 +76,8 @@ def test_code_asks_for_a_strategys_traits_and_not_for_its_name() -> None:
 
 def test_only_a_few_modules_ask_whether_a_job_is_masked() -> None:
     """The manifest validates the setting, and the control plane shows it and holds it against a site's policy."""
-    asking = modules_with(asks_for_masks, outside=("masking/", "manifest/", "operator/"))
-    assert asking | {"masking/server_side.py"} == set(MAY_ASK_FOR_MASKS)
+    asking = modules_with(asks_for_masks, outside=("secure_aggregation/", "manifest/", "operator/"))
+    assert asking | {"secure_aggregation/server_side.py"} == set(MAY_ASK_FOR_MASKS)
 
 
 @pytest.mark.parametrize(

@@ -80,7 +80,6 @@ class MaskedTasks:
         self._notices = Notices(state)
         self._changed = asyncio.Event()
         self._silo: MaskingSilo | None = None
-        self._running: RunningTask | None = None
         self._answer: tuple[bytes, Answer] | None = None  # with the id of its sum
 
     @property
@@ -129,11 +128,6 @@ class MaskedTasks:
         replies = self.silo.answer(step)
         self._changed.set()
         self._changed = asyncio.Event()
-        running = self._running
-        if running and running.reply is None:
-            held = self.silo.find(UPDATES, token_of(running.task))
-            if held and not held.sum:
-                running.stop()  # nobody can use this training any more
         for reply in replies:
             await link.send(pb.ClientMessage(sum=reply))
 
@@ -147,13 +141,12 @@ class MaskedTasks:
         """Fixes how much a training has to do. Declines it if this silo is out of its sum."""
         if running.task.phase != pb.TRAIN:
             return
-        self._running = running
         held = await self.until(UPDATES, token_of(running.task), lambda _: True)
         if held.sum is None:
             running.reply = running.declined(pb.DECLINE_ERROR)
         elif self._terms.secure_aggregation == "Everyone":
             running.task.accepts_partial = False
-            running.stopping = False
+            running.work.stopping = False
         elif steps := self.silo.steps_before(held):
             running.repeat(steps[0] if steps[0] != steps[1] else 0)
 
@@ -187,7 +180,7 @@ class MaskedTasks:
             job=transfer.job,
             model=transfer.sha256,
             examples=self.declared,
-            stopped=running.stopping,
+            stopped=running.work.was_stopped,
             frames=partial(transfer.frames, gradients=header.gradients, buffer_values=True),
         )
         running.masked = partial(as_frames, blocks)

@@ -160,7 +160,8 @@ class Protection:
             running.reply = running.declined(pb.DECLINE_ERROR)
             return False
         await self.aggregation.prepare(running)
-        if running.reply is None and self._budget is not None:
+        # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
+        if running.reply is None and self._budget is not None and running.work.call is None:
             running.reply = self._charge(running, self._budget)
         return running.reply is None
 

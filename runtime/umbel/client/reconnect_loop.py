@@ -52,8 +52,8 @@ class ComeBack(UmbelError):
 class Timing:
     """The intervals and timeouts of a client's sessions, in seconds.
 
-    ``patience`` is how long the user's code may take to stop when the job has ended. ``farewell`` is how long the
-    client waits for the server to end the session after Stored, because closing it at once could lose that message.
+    ``patience`` is how long the user's code may at least take to stop when the job has ended. ``farewell`` is how long
+    the client waits for the server to end the session after Stored, because closing it at once could lose that message.
     """
 
     heartbeat: float = 15.0

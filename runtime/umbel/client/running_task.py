@@ -1,46 +1,88 @@
-"""A task from the server and its result. It exists until the result is sent, even if the session breaks before."""
+"""A task from the server, and the work that the silo does for it. The work may outlive the task: see `reuse`."""
 
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import TypeVar
 
+from umbel.client.reuse import EarlierWork
 from umbel.wire import umbel_pb2 as pb
 
 Reply = pb.UpdateHeader | pb.Evaluation | pb.Decline  # the message that tells the server the result of a task
+AnyReply = TypeVar("AnyReply", bound=Reply)
 
 
 @dataclass(eq=False)
-class RunningTask:
-    """A task from the server, together with how far the client is with it.
+class Work:
+    """One call of the user's code, for one round and one model. Times are on the event loop's clock.
 
-    ``deadline`` is a time on the event loop's clock. ``reply`` is the result, once there is one. ``stopping`` means
-    that the user's code has to return soon, and ``dropped`` that nobody wants the result any more. ``sent`` means that
-    the whole update was sent, and the server has not answered yet. ``compressed`` holds the update in pieces once zstd
-    has been tried, and is empty if that did not make it shorter. ``storing`` stores the silo's state while
-    the update travels, and has a decline as its result if that fails.
+    ``call`` has the plain result, and is None until the model has arrived. ``stopping`` means that the user's code has
+    to return soon, and ``dropped`` that nobody wants the result any more. ``storing`` stores the silo's state while the
+    update travels, and has a decline as its result if that fails.
     """
 
-    task: pb.Task
-    deadline: float
-    reply: Reply | None = None
+    asked_at: float = 0.0
+    due_at: float = 0.0  # the deadline of its first task; it moves only if a timeout is raised
+    round_seconds: float = 0.0  # the job's timeout of a round, as far as it is known
+    call: asyncio.Task[Reply] | None = None
     stopping: bool = False
+    was_stopped: bool = False  # `stopping`, at the moment when the call returned
     dropped: bool = False
-    sent: bool = False
-    compressed: list[memoryview] | None = None
-    masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation
+    refused: bool = False  # the server or the silo's own checks have found a fault in the result
+    was_late: bool = False
     storing: asyncio.Future[pb.Decline | None] | None = None
-    steps: int | None = None  # see `repeat`
-    fetching: bool = False  # the model is being downloaded
-    upload_began: float | None = None  # of an update that the server has not answered
+    steps: int | None = None  # see `RunningTask.repeat`
+    lead_seconds: float = 0.0  # how long before a deadline it stops, so that its upload arrives
     _tell: Callable[[], None] = lambda: None
+
+    @property
+    def result(self) -> Reply | None:
+        call = self.call
+        return call.result() if call and call.done() and not call.cancelled() and not call.exception() else None
+
+    @property
+    def has_failed(self) -> bool:
+        call_has_ended = self.call is not None and self.call.done()
+        return self.dropped or self.refused or (call_has_ended and isinstance(self.result, pb.Decline | None))
 
     def listen(self, tell: Callable[[], None]) -> None:
         """Calls ``tell`` whenever `stopping` or `dropped` becomes true, and at once if one of them is."""
         self._tell = tell
         if self.stopping:
             tell()
+
+    def stop(self) -> None:
+        self.stopping = True
+        self._tell()
+
+    def drop(self) -> None:
+        self.dropped = True
+        self.stop()
+
+
+@dataclass(eq=False)
+class RunningTask:
+    """A task from the server, together with how far the client is with it.
+
+    ``deadline`` is a time on the event loop's clock. ``reply`` is the result as it is sent, once there is one.
+    ``closed`` means that the server does not take it any more. ``sent`` means that the whole update was sent, and the
+    server has not answered yet. ``compressed`` holds the update in pieces once zstd has been tried, and is empty if
+    that did not make it shorter.
+    """
+
+    task: pb.Task
+    deadline: float
+    work: Work = field(default_factory=Work)
+    reply: Reply | None = None
+    closed: bool = False
+    sent: bool = False
+    compressed: list[memoryview] | None = None
+    masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation
+    fetching: bool = False  # the model is being downloaded
+    upload_began: float | None = None  # of an update that the server has not answered
 
     def is_same(self, task: pb.Task) -> bool:
         """Whether the server has sent this task again, as it does in a new session."""
@@ -54,24 +96,33 @@ class RunningTask:
     def is_for(self, phase: int, round_: int, attempt: int) -> bool:
         return (self.task.phase, self.task.round, self.task.attempt) == (phase, round_, attempt)
 
+    def describe_work(self) -> EarlierWork:
+        work = self.work
+        update = work.result
+        is_partial = isinstance(update, pb.UpdateHeader) and (
+            update.steps_done < update.steps_planned if update.steps_planned else update.cut_short
+        )
+        allowed = work.due_at - work.asked_at if is_partial else None
+        return EarlierWork(self.task, failed=work.call is None or work.has_failed, cut_short_after=allowed)
+
     def wrap_up(self) -> None:
         """Stops the training early, so that its partial result is sent. Does nothing if the job takes no partial
         updates, because the training may still finish in time."""
-        if self.task.phase == pb.TRAIN and self.task.accepts_partial and self.steps is None:
-            self.stop()
+        if self.task.phase == pb.TRAIN and self.task.accepts_partial and self.work.steps is None:
+            self.work.stop()
 
     def repeat(self, steps: int) -> None:
         """Makes the training do as many steps as an earlier attempt, whatever the time; 0: all."""
-        self.steps = steps
-        self.stopping = self.dropped
+        self.work.steps = steps
+        self.work.stopping = self.work.dropped
 
-    def stop(self) -> None:
-        self.stopping = True
-        self._tell()
-
-    def drop(self) -> None:
-        self.dropped = True
-        self.stop()
+    def address(self, reply: AnyReply) -> AnyReply:
+        """Returns a copy of a result as the answer to this task. It may have been made for an earlier attempt."""
+        addressed = copy.copy(reply)
+        addressed.attempt = self.task.attempt
+        if isinstance(addressed, pb.UpdateHeader | pb.Evaluation):
+            addressed.epoch = self.task.epoch
+        return addressed
 
     def declined(self, reason: pb.DeclineReason) -> pb.Decline:
         task = self.task

@@ -1,12 +1,11 @@
-"""Does the current task of a training job: fetches its model, calls the user's code, and sends the result.
+"""Does the current task of a training job: has its model fetched, calls the user's code, and has the result sent.
 
-A training may take an hour, and must not be lost because the connection broke in its last minute. So a task does not
-belong to a session. Transfers wait for the next session and are tried again, until the server has answered or the
-task's time is up. If the server sends the same task in a new session, the work continues, and a finished result is sent
-again without another training.
+A training may take hours, and must not be lost because the connection broke or the server restarted. So a task does not
+belong to a session, and the work for it does not belong to the task. If a new task asks for the same work, the running
+call goes on, or its result is sent again; `umbel.client.reuse` decides that. Any other task ends the earlier work.
 
-There is at most one task at a time, and a new task replaces the old one. No task starts unless the silo is eligible and
-its privacy terms allow it, and every result passes `Protection.seal` before it is sent.
+No task starts unless the silo is eligible and its privacy terms allow it, and every result passes `Protection.seal`
+before it is sent, once for each task.
 """
 
 from __future__ import annotations
@@ -14,48 +13,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import Callable
+from dataclasses import replace
 
-from umbel.client import explanations, notices
-from umbel.client.current_session import CurrentLink, Link
+from umbel.client import reuse
+from umbel.client.current_session import CurrentLink
+from umbel.client.deadlines import LATE_SECONDS, DeadlineReports
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.messages import declare
 from umbel.client.protection import Protection
-from umbel.client.running_task import RunningTask
+from umbel.client.running_task import Reply, RunningTask, Work
+from umbel.client.task_transfers import TaskTransfers
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
 from umbel.common.backoff import Backoff
 from umbel.core.stopping_time import lead_seconds
-from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
-from umbel.wire import zstd
 from umbel.wire.transport import TransportError
 
 log = logging.getLogger("umbel.client")
 
 ANSWER_SECONDS = 2.0  # for the server's answer to a complete update that is not wanted any more
-LATE_SECONDS = 1.0  # for a message to arrive, since the server's clock decides when a round closes
-
-
-class UploadTime:
-    """The estimate for a silo's next upload. Until there has been one, it assumes the speed of the last download."""
-
-    def __init__(self) -> None:
-        self._download = 0.0  # seconds for each byte
-        self._upload: float | None = None
-
-    def seconds(self, length: int) -> float:
-        return self._download * length if self._upload is None else self._upload
-
-    def downloaded(self, length: int, seconds: float) -> None:
-        self._download = seconds / max(1, length)
-
-    def uploaded(self, seconds: float) -> None:
-        self._upload = seconds
-
-    def missed(self, seconds: float) -> None:
-        """An upload was not finished after this time. The next one gets at least twice as long."""
-        self._upload = max(2 * seconds, self._upload or 0.0)
 
 
 class TaskRunner:
@@ -74,56 +52,70 @@ class TaskRunner:
         self._broken = broken
         self._code = code
         self._link = link
-        self._backoff = backoff
         self._guard = guard
-        self._request = pb.GetModelRequest()  # has the number of received bytes of the `_wanted` model
-        self._wanted = ""  # the model's digest
-        self._upload_time = UploadTime()
-        self._running: RunningTask | None = None
-        self._working: asyncio.Task[None] | None = None
+        self._reports = DeadlineReports(code)
+        self.transfers = TaskTransfers(code, link, backoff, protection.aggregation, self._reports.accepted)
+        self._running: RunningTask | None = None  # the last task, for as long as its work may be of use
+        self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
+        self._timers: list[asyncio.TimerHandle] = []
+        self._round_seconds = 0.0
         self._leaving = False
         self._recovering: asyncio.Task[None] | None = None
         self._recounting: asyncio.Task[None] | None = None  # runs after the result was sent, without a time limit
 
+    # ---- the server's messages
+
     def begin(self, task: pb.Task) -> None:
-        """Starts a task. If it is the current one, continues it and sends its result again."""
-        loop = asyncio.get_running_loop()
-        running = self._running
-        if running is None or running.dropped or not running.is_same(task):
-            if self._leaving:
-                return
-            self.drop()
-            running = RunningTask(task, loop.time() + task.seconds_left)
-            self._running = running
-        elif self._working is not None and not self._working.done():
+        """Starts a task, with the work that has been done for it already."""
+        now = asyncio.get_running_loop().time()
+        last = self._running
+        if last is not None and not last.closed and last.is_same(task):
+            # It comes again in each new session. The timeout may have been raised since the last one.
+            self._set_time(last, task.seconds_left, task.grace_seconds, task.timeout_seconds)
+            if self._answering is None or self._answering.done():
+                self._start(last)
+        elif self._leaving:
             return
+        elif last is not None and reuse.can_reuse(last.describe_work(), task):
+            self._close_task()
+            running = RunningTask(task, now + task.seconds_left, last.work)
+            if last.is_same(task) and not isinstance(last.reply, pb.Decline):
+                # The server has kept it open for longer than this silo knew. A sum's masks can be taken only once.
+                running = replace(last, task=task, deadline=running.deadline, closed=False, sent=False)
+            self._start(running)
         else:
-            running.deadline = loop.time() + task.seconds_left  # an evaluation is repeated after a suspension
-        self._working = loop.create_task(self._run(running))
+            self.drop()
+            self._start(RunningTask(task, now + task.seconds_left, Work(asked_at=now)))
 
     def wrap_up(self, message: pb.WrapUp) -> None:
-        if self._running is not None and self._running.is_for(pb.TRAIN, message.round, message.attempt):
-            self._running.wrap_up()
+        running = self._open_task(pb.TRAIN, message.round, message.attempt)
+        if running is not None:
+            running.wrap_up()
+
+    def extend(self, message: pb.Extension) -> None:
+        running = self._open_task(message.phase, message.round, message.attempt)
+        if running is not None:
+            self._set_time(running, message.seconds_left, message.grace_seconds, message.timeout_seconds)
+            self._reports.announce(running, "has more time")
 
     def cancel(self, message: pb.Cancel) -> None:
         self._protection.aggregation.cancel(message)
-        if self._running is not None and self._running.is_for(message.phase, message.round, message.attempt):
-            self._report_if_late(self._running)
-            self.drop()
+        running = self._running
+        if running is not None and running.is_for(message.phase, message.round, message.attempt):
+            self._report_if_late(running)
+            self._set_aside(running, keeps_calling=message.repeats)
 
-    def _report_if_late(self, running: RunningTask) -> None:
-        """Tells the silo's people that the time was too short.
+    def check_epoch(self, epoch: int) -> None:
+        """Closes the current task if the server has been started again since it gave that task."""
+        running = self._running
+        if running is not None and running.task.epoch != epoch:
+            self._set_aside(running, keeps_calling=running.task.timeout_seconds > 0)
 
-        The server closes a round a moment before this clock would. If a result was sent completely, the server's answer
-        says whether it came too late.
-        """
-        now = asyncio.get_running_loop().time()
-        if running.upload_began is not None and now > running.deadline - LATE_SECONDS:
-            self._upload_time.missed(now - running.upload_began)
-        if not running.sent and now > running.deadline - LATE_SECONDS:
-            text = explanations.too_slow(running.task, fetching=running.fetching, done=running.reply is not None)
-            log.warning("round %d: %s", running.task.round, text)
-            self._code.notices.tell(notices.ROUND, text)
+    def _open_task(self, phase: int, round_: int, attempt: int) -> RunningTask | None:
+        running = self._running
+        return running if running and not running.closed and running.is_for(phase, round_, attempt) else None
+
+    # ---- ending a task
 
     async def leave(self) -> None:
         """Ends the current work early, and returns when the server has its result or does not want it. No new task is
@@ -131,125 +123,184 @@ class TaskRunner:
         self._leaving = True
         if self._running is not None:
             self._running.wrap_up()
-        if self._working is not None:
-            await asyncio.wait([self._working])
-        if self._running is not None:
+        if self._answering is not None:
+            await asyncio.wait([self._answering])
+        if self._running is not None and not self._running.closed:
             await self._protection.aggregation.settled(self._running)
 
-    def check_epoch(self, epoch: int) -> None:
-        """Drops the current task if the server has been started again since it gave that task."""
-        if self._running is not None and self._running.task.epoch != epoch:
+    def _set_aside(self, running: RunningTask, *, keeps_calling: bool) -> None:
+        """Closes the task, and keeps its work for another attempt: a result always, and a running call if asked to."""
+        if running.describe_work().failed or (running.work.result is None and not keeps_calling):
             self.drop()
+        else:
+            self._close_task()
+            self._set_timers()
+
+    def _close_task(self) -> None:
+        """Sends nothing more for the current task. Its work goes on."""
+        running = self._running
+        if running is None or running.closed:
+            return
+        running.closed = True
+        if self._answering is not None:
+            # If the server refuses the update, Cancel may arrive before the answer with the reason.
+            if running.sent:
+                asyncio.get_running_loop().call_later(ANSWER_SECONDS, self._answering.cancel)
+            else:
+                self._answering.cancel()
 
     def drop(self) -> None:
         """Stops the user's code. Nothing is sent, because nobody wants the result."""
+        self._close_task()
         if self._running is not None:
-            self._running.drop()
-        if self._working is not None:
-            # If the server refuses the update, Cancel may arrive before the answer with the reason.
-            if self._running is not None and self._running.sent:
-                asyncio.get_running_loop().call_later(ANSWER_SECONDS, self._working.cancel)
-            else:
-                self._working.cancel()
+            work = self._running.work
+            work.drop()
+            if work.call is not None:
+                work.call.cancel()
         self._running = None
-        self._working = None
+        self._answering = None
+        self._set_timers()
 
     def close(self) -> None:
         self.drop()
+        self._reports.close()
         for task in (self._recovering, self._recounting):
             if task is not None:
                 task.cancel()
 
-    async def fetch(self, link: Link, version: int, digest: str, codec: str = "") -> None:
-        """Makes sure that the model with this digest is in the receive buffer. ``codec``: the server encodes it. Raises
-        TransportError.
+    # ---- time
 
-        Call this only while the user's code is idle, because working copies are made from the buffer.
-        """
-        transfer = self._code.transfer
-        if digest and transfer.held == digest:
+    @property
+    def round_seconds(self) -> float:
+        """The job's timeout of a round; 0 before the first task."""
+        return self._round_seconds
+
+    def _set_time(self, running: RunningTask, seconds_left: float, grace_seconds: float, timeout: float) -> None:
+        """Takes the time that the server has just named for a task."""
+        deadline = asyncio.get_running_loop().time() + seconds_left
+        work = running.work
+        if deadline > running.deadline + LATE_SECONDS:  # the timeout was raised
+            running.task.seconds_left += deadline - running.deadline
+            work.due_at = max(work.due_at, deadline)
+        running.deadline = deadline
+        running.task.grace_seconds = grace_seconds
+        # An older server, or that of a pool, does not name the timeout. A training gets at most that.
+        is_training = running.task.phase == pb.TRAIN
+        self._round_seconds = timeout or max(self._round_seconds, seconds_left if is_training else 0.0)
+        work.round_seconds = max(work.round_seconds, self._round_seconds)
+        self._set_timers()
+
+    def _set_timers(self) -> None:
+        """Replaces the timers by those that the current task and its work need now."""
+        for timer in self._timers:
+            timer.cancel()
+        self._timers = []
+        running = self._running
+        if running is None:
             return
-        transfer.held = ""
-        into = transfer.model[len(transfer.model) - codecs.encoded_length(codec, transfer.broadcast) :]
-        await self._download(link, version, digest, codec, into)
-        await self._protection.aggregation.received(transfer, into.data)
-        if codec:
-            codecs.decode(codec, transfer.broadcast, transfer.model)
-        transfer.held = digest
-
-    async def _fetch_difference(self, link: Link, task: pb.Task) -> None:
-        """Makes the task's model from the one before, if that is in the buffer. Raises TransportError."""
-        transfer = self._code.transfer
-        offered = task.model_difference
-        if offered.base and transfer.held == offered.base != task.model_digest:
-            await self._download(link, task.model_version, offered.digest, codecs.INT4, transfer.model_difference)
-            await transfer.add_model_difference()
-
-    async def _download(self, link: Link, version: int, digest: str, codec: str, into: codecs.Flat) -> None:
-        request = self._request
-        clock = asyncio.get_running_loop().time
-        if self._wanted != digest:
-            self._wanted = digest
-            request.offset = 0
-        request.job_uid = self._code.job_uid
-        request.model_version = version
-        request.codec = codec
-        began = clock()
-        missing = len(into) - request.offset
-        received = await link.connection.get_model(request, into)
-        if 2 * missing >= len(into):  # the time for a small rest is mostly latency
-            self._upload_time.downloaded(missing, clock() - began)
-        if received.hex() != digest:
-            raise TransportError("the received model is not the announced one", retry=True)
-
-    async def _run(self, running: RunningTask) -> None:
         loop = asyncio.get_running_loop()
-        warning = loop.call_at(
-            running.deadline - running.task.grace_seconds, running.wrap_up
-        )  # in case the connection is lost
+        work = running.work
+        if not running.closed and self._answering is not None and not self._answering.done():
+            # The server sends WrapUp too, but the connection may be lost, and a slow upload needs an earlier stop.
+            lead = max(running.task.grace_seconds, work.lead_seconds)
+            self._timers.append(loop.call_at(running.deadline - lead, running.wrap_up))
+            self._timers.append(loop.call_at(running.deadline + LATE_SECONDS, self._expire, running))
+        if work.call is not None and not work.call.done():
+            self._timers.append(loop.call_at(self._code.hung_at(work), self._replace_hung_work, running))
+
+    def _expire(self, running: RunningTask) -> None:
+        """The deadline has passed without a word from the server. If that is down, the round will be tried again."""
+        self._report_if_late(running)
+        self._set_aside(running, keeps_calling=running.task.timeout_seconds > 0)
+
+    def _replace_hung_work(self, running: RunningTask) -> None:
+        """Gives up a call that hangs, so that not every further attempt waits for it."""
+        was_open = not running.closed
+        self.drop()
+        if was_open and not self._leaving:
+            now = asyncio.get_running_loop().time()
+            running.task.seconds_left = running.deadline - now
+            self._start(RunningTask(running.task, running.deadline, Work(asked_at=now)))
+
+    def _report_if_late(self, running: RunningTask) -> None:
+        """The server closes a round a moment before this clock would. If a result was sent completely, the server's
+        answer says whether it came too late."""
+        now = asyncio.get_running_loop().time()
+        if running.closed or now <= running.deadline - LATE_SECONDS:
+            return
+        if running.upload_began is not None:
+            self.transfers.upload_time.missed(now - running.upload_began)
+        if not running.sent:
+            self._reports.missed(running)
+
+    # ---- doing a task
+
+    def _start(self, running: RunningTask) -> None:
+        loop = asyncio.get_running_loop()
+        task = running.task
+        self._running = running
+        self._answering = loop.create_task(self._answer(running, self._answering))
+        self._answering.add_done_callback(lambda _: self._set_timers())
+        # Kept work gets no more time than one task has, or code that hangs would never be ended.
+        running.work.due_at = max(running.work.due_at, running.work.asked_at + task.seconds_left)
+        self._set_time(running, running.deadline - loop.time(), task.grace_seconds, task.timeout_seconds)
+
+    async def _answer(self, running: RunningTask, earlier: asyncio.Task[None] | None) -> None:
+        """Gets the task's result, and sends it. ``earlier`` did that for the last task with the same work."""
+        loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout_at(running.deadline + LATE_SECONDS):
-                if running.reply is None:
-                    await self._perform(running)
-                await self._retry(running, lambda link: self._send_result(link, running))
+            if earlier is not None:
+                await asyncio.wait([earlier])  # the server's answer to it may be a refusal
+            if running.reply is None:
+                if running.work.refused:
+                    running.work = Work(loop.time(), running.deadline, self._round_seconds)
+                await self._make_reply(running)
+            await self.transfers.send(running)
+            if running.not_eligible and (self._recovering is None or self._recovering.done()):
+                self._recovering = loop.create_task(self._recover())
             if running.task.phase == pb.TRAIN and not running.not_eligible:
                 self._recounting = loop.create_task(self._recount())
-        except TimeoutError:
-            running.drop()
-            self._report_if_late(running)
         except TransportError as error:
             log.warning("round %d: %s", running.task.round, error)
         except CodeFault as error:
             self._broken(error)
-        finally:
-            warning.cancel()
 
-    async def _perform(self, running: RunningTask) -> None:
+    async def _make_reply(self, running: RunningTask) -> None:
+        """Sets ``running.reply``."""
         if self._guard is not None and not await self._guard.admits(running):
             return
         if not await self._protection.admits(running):
             return
-        await self._code.idle()
-        task = running.task
+        work = running.work
+        if work.call is None:
+            await self._code.idle()
+            await self.transfers.fetch_for(running)
+            loop = asyncio.get_running_loop()
+            upload = self.transfers.upload_time.seconds(self._code.transfer.length)
+            work.lead_seconds = lead_seconds(running.task.grace_seconds, upload, running.deadline - loop.time())
+            work.call = loop.create_task(self._call_code(running))
+            work.call.add_done_callback(self._call_ended)
+            self._set_timers()
+            if running.task.phase == pb.TRAIN:
+                self._reports.announce(running, "starts")
+        else:
+            self._reports.announce(running, "is kept from an earlier attempt")
+        await asyncio.wait([work.call])  # if this is canceled, the call goes on
+        reply = await self._protection.seal(running, running.address(work.call.result()), self._code.transfer)
+        work.refused |= isinstance(reply, pb.Decline) and reply.reason == pb.DECLINE_OUT_OF_RANGE
+        running.reply = reply
 
-        async def fetched(link: Link) -> bool:
-            await self._fetch_difference(link, task)
-            await self.fetch(link, task.model_version, task.model_digest, task.model_codec)
-            return True
+    async def _call_code(self, running: RunningTask) -> Reply:
+        performing = self._code.perform(running)
+        result = await (performing if self._guard is None else self._guard.watch(running, performing))
+        running.work.was_stopped = running.work.stopping
+        return result
 
-        running.fetching = True
-        await self._retry(running, fetched)
-        running.fetching = False
-        loop = asyncio.get_running_loop()
-        upload = self._upload_time.seconds(self._code.transfer.length)
-        lead = lead_seconds(task.grace_seconds, upload, running.deadline - loop.time())
-        warning = loop.call_at(running.deadline - lead, running.wrap_up)
-        try:
-            performing = self._code.perform(running)
-            reply = await (performing if self._guard is None else self._guard.watch(running, performing))
-        finally:
-            warning.cancel()
-        running.reply = await self._protection.seal(running, reply, self._code.transfer)
+    def _call_ended(self, call: asyncio.Task[Reply]) -> None:
+        self._set_timers()
+        error = None if call.cancelled() else call.exception()
+        if isinstance(error, CodeFault):  # also if no task waits for the call
+            self._broken(error)
 
     async def _recount(self) -> None:
         """Counts the examples, and declares a new number. If the connection is lost, the next session declares it."""
@@ -265,95 +316,6 @@ class TaskRunner:
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
 
-    async def _retry(self, running: RunningTask, exchange: Callable[[Link], Awaitable[bool]]) -> None:
-        """Repeats an exchange with random waits until it succeeds. Raises TransportError if a retry cannot help.
-
-        The waits grow only while no bytes arrive, because some load balancers cut every connection after a fixed time.
-        """
-        backoff = self._backoff()
-        while not running.dropped:
-            link = await self._link.get()
-            before = self._transferred(running)
-            try:
-                if await exchange(link):
-                    return
-            except TransportError as error:
-                if not error.retry:
-                    raise
-                log.warning("round %d: %s; trying again", running.task.round, error)
-            if self._transferred(running) > before:
-                backoff.reset()
-            await asyncio.sleep(backoff.next())
-
-    def _transferred(self, running: RunningTask) -> int:
-        """Returns how many bytes of the current download or upload are known to have arrived."""
-        if isinstance(running.reply, pb.UpdateHeader):
-            return running.reply.offset
-        return self._request.offset
-
-    async def _send_result(self, link: Link, running: RunningTask) -> bool:
-        reply = running.reply
-        assert reply is not None, "set by _perform"
-        if isinstance(reply, pb.Decline):
-            await link.send(pb.ClientMessage(decline=reply))
-            if running.not_eligible and (self._recovering is None or self._recovering.done()):
-                self._recovering = asyncio.get_running_loop().create_task(self._recover())
-            return True
-        if isinstance(reply, pb.UpdateHeader):
-            header = reply
-            clock = asyncio.get_running_loop().time
-            began = running.upload_began or clock()
-            running.upload_began = began
-            if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and running.compressed is None:
-                await self._compress(running, header)
-            answer = await self._upload(link, running, header)
-            if isinstance(answer, pb.Decline):
-                running.reply = answer
-                running.upload_began = None
-                return await self._send_result(link, running)
-            ack = answer
-            if ack.code == pb.ACCEPTED:
-                self._upload_time.uploaded(clock() - began)
-            elif ack.code == pb.ROUND_CLOSED:
-                self._upload_time.missed(clock() - began)
-            running.upload_began = began if ack.code == pb.TRY_AGAIN else None
-        else:
-            ack = await link.connection.put_evaluation(reply)
-        if ack.code == pb.REJECTED:
-            self._report_refusal(running, explanations.refused(ack.reason, self._code.max_abs))
-        return _settled(running, ack)
-
-    async def _upload(self, link: Link, running: RunningTask, header: pb.UpdateHeader) -> pb.Ack | pb.Decline:
-        """Sends the update while the silo's state is stored. Returns a decline if storing fails.
-
-        The last frame waits for the state. Until then the update cannot count, and the server may end the upload if
-        others need its buffer.
-        """
-        if running.storing is None:
-            return await link.connection.put_update(header, lambda: self._frames(running, header, None))
-        stored = asyncio.Event()
-        upload = asyncio.create_task(link.connection.put_update(header, lambda: self._frames(running, header, stored)))
-        try:
-            decline = await asyncio.shield(running.storing)
-            if decline is not None:
-                return decline
-            stored.set()
-            return await upload
-        finally:
-            upload.cancel()
-
-    async def _compress(self, running: RunningTask, header: pb.UpdateHeader) -> None:
-        """This is done once for an update, so that an upload that broke off goes on with the same bytes."""
-        running.compressed = await self._code.transfer.compressed(self._update(header))
-        if running.compressed:
-            header.codec = header.codec + zstd.SUFFIX
-            header.length = sum(map(len, running.compressed))
-
-    def _report_refusal(self, running: RunningTask, why: str) -> None:
-        what = "update" if running.task.phase == pb.TRAIN else "evaluation"
-        log.error("round %d: the server refused the %s: %s", running.task.round, what, why)
-        self._code.notices.tell(notices.ROUND, f"the server refused the {what}: {why}")
-
     async def _recover(self) -> None:
         """Waits until the silo is eligible again, and then sends Declare, so that it gets tasks again."""
         if self._guard is not None:
@@ -361,32 +323,3 @@ class TaskRunner:
             link = await self._link.get()
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
-
-    def _update(self, header: pb.UpdateHeader) -> Iterator[memoryview]:
-        return self._code.transfer.frames(gradients=header.gradients, buffer_values=header.buffer_values)
-
-    async def _frames(
-        self, running: RunningTask, header: pb.UpdateHeader, stored: asyncio.Event | None
-    ) -> AsyncIterator[memoryview]:
-        left = header.length
-        for frame in running.masked() if running.masked else running.compressed or self._update(header):
-            left -= frame.nbytes
-            if stored is not None and left <= 0:
-                await stored.wait()
-            yield frame
-        running.sent = True
-
-
-def _settled(running: RunningTask, ack: pb.Ack) -> bool:
-    """Logs the server's answer. Returns whether it is final."""
-    what = "update" if running.task.phase == pb.TRAIN else "evaluation"
-    if ack.code == pb.TRY_AGAIN:
-        return False
-    if ack.code == pb.ACCEPTED:
-        counted = running.reply.steps_done if isinstance(running.reply, pb.UpdateHeader) else 0
-        steps = f" ({counted} steps)" if counted else ""
-        steps = " under masks" if running.masked else steps
-        log.info("round %d: %s accepted%s", running.task.round, what, steps)
-    elif ack.code == pb.ROUND_CLOSED:
-        log.warning("round %d: the %s came too late", running.task.round, what)
-    return True

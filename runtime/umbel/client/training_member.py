@@ -86,6 +86,8 @@ class TrainingMember(Member):
                 self._tasks.begin(message.task)
             case "wrap_up":
                 self._tasks.wrap_up(message.wrap_up)
+            case "extension":
+                self._tasks.extend(message.extension)
             case "cancel":
                 self._tasks.cancel(message.cancel)
 
@@ -167,7 +169,7 @@ class TrainingMember(Member):
 
         async def fetch() -> None:
             try:
-                await self._tasks.fetch(link, task.model_version, task.model_digest)
+                await self._tasks.transfers.fetch(link, task.model_version, task.model_digest)
             except TransportError as error:  # the next Welcome says whether the model is still the first one
                 raise TransportError(str(error), retry=True) from None
 
@@ -185,7 +187,8 @@ class TrainingMember(Member):
         self._note_pooled(finished.committed)
         self._tasks.drop()
         try:
-            async with asyncio.timeout(self._timing.patience):
+            # The server waits a tenth of a round's timeout for a silo to ask for the final model.
+            async with asyncio.timeout(max(self._timing.patience, self._tasks.round_seconds / 10)):
                 await self._code.idle()
         except TimeoutError:
             log.warning("the client's code did not stop when the job ended; a new process stores the final model")
@@ -193,7 +196,8 @@ class TrainingMember(Member):
             await self._code.idle()
         if finished.has_model:
             listening = asyncio.ensure_future(_until_ended(messages))
-            fetching = asyncio.ensure_future(self._tasks.fetch(link, finished.model_version, finished.model_digest))
+            fetch = self._tasks.transfers.fetch
+            fetching = asyncio.ensure_future(fetch(link, finished.model_version, finished.model_digest))
             try:
                 await asyncio.wait({listening, fetching}, return_when=asyncio.FIRST_COMPLETED)
                 if not fetching.done():  # the server waits only for members that have a session

@@ -120,6 +120,7 @@ class RoundRecord:
             "rejected": dict(counts.rejected) if counts else {},
             "timedOut": counts.timed_out if counts else 0,
             "lost": counts.lost if counts else 0,
+            **({"absent": counts.absent} if counts and counts.absent else {}),
             "train": dict(self.train),
             "evaluate": dict(self.evaluate),
             "evaluation": dict(self.evaluation),
@@ -145,9 +146,8 @@ class RoundRecord:
     def from_json(cls, data: Mapping[str, Any]) -> RoundRecord:
         """Restore the record of a committed round from a checkpoint."""
         rejected = dict(data["rejected"])
-        counts = RoundOutcomes(
-            data["invited"], data["full"], data["partial"], data["declined"], rejected, data["timedOut"], data["lost"]
-        )
+        answered = (data["full"], data["partial"], data["declined"], rejected)
+        counts = RoundOutcomes(data["invited"], *answered, data["timedOut"], data["lost"], absent=data.get("absent", 0))
         return cls(
             data["round"],
             data["attempt"],

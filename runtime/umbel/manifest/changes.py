@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.manifest.errors import path_of
 from umbel.manifest.fields.job import FederatedJob, Spec
-from umbel.manifest.fields.rounds import Rounds
+from umbel.manifest.fields.rounds import Evaluation, Rounds
 from umbel.manifest.fields.scalars import Part
 from umbel.manifest.merging import DATA_KEY, PREPARED
 from umbel.manifest.strategies import DEFAULTS_RELEASE
@@ -17,6 +17,10 @@ MUTABLE = frozenset(
     {
         "spec.suspend",
         "spec.rounds.total",
+        "spec.rounds.timeoutSeconds",
+        "spec.rounds.graceSeconds",
+        "spec.rounds.gatherSeconds",
+        "spec.evaluation.timeoutSeconds",
         "spec.approvalWaitSeconds",
         "spec.activeDeadlineSeconds",
         "spec.ttlSecondsAfterFinished",
@@ -46,6 +50,10 @@ TERM_BOUNDS = {
     "activeDeadlineSeconds": _bounds(Spec, "active_deadline_seconds"),
     "updates": _bounds(Rounds, "updates"),
     "quorum": _bounds(Rounds, "quorum"),
+    "timeoutSeconds": _bounds(Rounds, "timeout_seconds"),
+    "graceSeconds": (0, _bounds(Rounds, "timeout_seconds")[1]),
+    "gatherSeconds": _bounds(Rounds, "gather_seconds"),
+    "evaluationTimeoutSeconds": _bounds(Evaluation, "timeout_seconds"),
 }
 
 

@@ -9,7 +9,7 @@ from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.protection import MEMBER
 from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import Defaults, FederatedJob, Spec, Strategy
-from umbel.manifest.fields.rounds import Rounds
+from umbel.manifest.fields.rounds import EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 
@@ -17,9 +17,10 @@ from umbel.manifest.traits import Trait
 def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     """Returns a copy of ``job`` with every computed default. Resolving that copy again changes nothing.
 
-    Two fields may stay None: ``rounds.updates`` with a siloSelector, because the silos are not known yet, and
-    ``rounds.overSelection``, which is then computed from the return rate. So may the fields that a class of the user's
-    can force; `umbel.algorithms.with_forces` fills them in where that class is at hand.
+    Three fields may stay None: ``rounds.updates`` with a siloSelector, because the silos are not known yet;
+    ``rounds.overSelection``, which is then computed from the return rate; and ``rounds.gatherSeconds``, which then
+    follows the timeout. So may the fields that a class of the user's can force; `umbel.algorithms.with_forces` fills
+    them in where that class is at hand.
     Raises JobError with every fault.
 
     ``simulated``: leave out the checks that only concern real members.
@@ -32,7 +33,8 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     strategy = _strategy(spec, rounds, earlier=job.defaults.earlier)
     if rounds.partial_updates != _partial_updates(spec, earlier=True):
         job = job.with_defaults(Defaults(new_partial_default=True))
-    update = {"rounds": rounds, "strategy": strategy, "metrics": tuple(released(spec).values())}
+    metrics = tuple(released(spec).values())
+    update = {"rounds": rounds, "evaluation": _evaluation(spec), "strategy": strategy, "metrics": metrics}
     return job.model_copy(update={"spec": spec.model_copy(update=update)})
 
 
@@ -61,6 +63,26 @@ def least_quorum(spec: Spec) -> int:
     return max(spec.least_cohort, needed, masks[spec.privacy.secure_aggregation])
 
 
+def patience_seconds(spec: Spec, timeout: float | None = None) -> float:
+    """Returns how long an absent silo is waited for. Each wait also has a minimum of its own, for short rounds.
+
+    ``timeout``: the round's, if it was edited. The devices of a pool come and go, and get only those minimums.
+    """
+    return 0.0 if spec.pool else (timeout or spec.rounds.timeout_seconds) / 10
+
+
+def gather_seconds(spec: Spec) -> float:
+    """Returns how long a round waits for absent members before it opens."""
+    given = spec.rounds.gather_seconds
+    return max(GATHER_SECONDS, patience_seconds(spec)) if given is None else given
+
+
+def _evaluation(spec: Spec) -> Evaluation:
+    follows_rounds = spec.pool is None and not spec.app.program
+    usual = max(EVALUATION_SECONDS, spec.rounds.timeout_seconds) if follows_rounds else EVALUATION_SECONDS
+    return spec.evaluation.model_copy(update={"timeout_seconds": spec.evaluation.timeout_seconds or usual})
+
+
 def _rounds(spec: Spec, *, earlier: bool) -> Rounds:
     rounds = spec.rounds
     updates = rounds.updates or usual_updates(spec, len(spec.quorum_silos)) or None
@@ -69,6 +91,8 @@ def _rounds(spec: Spec, *, earlier: bool) -> Rounds:
         quorum = usual_quorum(updates, least_quorum(spec))
     grace = rounds.grace_seconds
     if grace is None:
+        # This must not grow with long rounds: it would cut short a training that finishes in time, and so change the
+        # model. A silo adds the time for its own upload; see `umbel.core.stopping_time`.
         grace = min(60.0, max(1.0, rounds.timeout_seconds / 10))
     return rounds.model_copy(
         update={

@@ -65,13 +65,30 @@ class SendWrapUp:
 
 @value
 class SendCancel:
-    """The action to tell a member to stop working on a task. Its result is not wanted any more."""
+    """The action to tell a member that the result of its task is not wanted any more.
+
+    ``repeats``: the round will be tried again with the same model, so the member should go on with its work.
+    """
 
     silo: str
     session: int
     round: int
     attempt: int
     evaluation: bool
+    repeats: bool = False
+
+
+@value
+class SendExtension:
+    """The action to tell a member that its task has a later deadline, because the timeout was raised."""
+
+    silo: str
+    session: int
+    round: int
+    attempt: int
+    evaluation: bool
+    seconds_left: float
+    grace_seconds: float
 
 
 @value
@@ -221,7 +238,7 @@ class SaveState:
 @value
 class RoundOutcomes:
     """The counts of what the invited members did in one attempt. ``queued``: the part of ``lost`` whose clients went
-    back into a queue.
+    back into a queue. ``absent``: silos that were not invited, although every round is meant to have every silo.
     """
 
     invited: int
@@ -232,6 +249,7 @@ class RoundOutcomes:
     timed_out: int
     lost: int
     queued: int = 0
+    absent: int = 0
 
 
 Action = (
@@ -239,6 +257,7 @@ Action = (
     | SendTask
     | SendWrapUp
     | SendCancel
+    | SendExtension
     | EndSession
     | Fold
     | Reject

@@ -12,11 +12,13 @@ in its cohort, with the tasks that an earlier attempt gave them. Their updates c
 
 from __future__ import annotations
 
+import bisect
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from operator import attrgetter
 from typing import TYPE_CHECKING, Protocol
 
 from umbel.rounds import reasons
@@ -69,7 +71,7 @@ class TrainingTask:
     """The training that some members were asked for at the same time.
 
     ``paused``: seconds since then in which no round was open. An update that arrives in such a time has to wait, so
-    they do not count against it.
+    they do not count against it. ``timeout``: the one from which the deadline was computed.
     """
 
     round: int
@@ -78,10 +80,21 @@ class TrainingTask:
     wrap_up_at: float
     wrapped_up: bool = field(default=False, kw_only=True)
     paused: float = field(default=0.0, kw_only=True)
+    timeout: float = field(default=math.inf, kw_only=True)
 
     @property
     def overdue_at(self) -> float:
         return self.deadline + self.paused
+
+    def extend(self, timeout: float, grace: float) -> bool:
+        """Moves the deadline if ``timeout`` is longer than the task's. Returns whether it has moved."""
+        if timeout <= self.timeout:
+            return False
+        self.deadline += timeout - self.timeout
+        self.timeout = timeout
+        self.wrap_up_at = self.deadline - grace
+        self.wrapped_up = False
+        return True
 
 
 @dataclass(slots=True, eq=False)
@@ -120,11 +133,14 @@ class Attempt(TrainingTask):
 
     # ---- what the members do
 
-    def call_up(self, silo: str, examples: int, deadline: float, grace: float) -> None:
+    def call_up(self, silo: str, examples: int, terms: RoundSettings, now: float) -> None:
         """Add a standby to the cohort, with a deadline of its own."""
-        task = TrainingTask(self.round, self.number, deadline, deadline - grace)
+        deadline = now + terms.timeout
+        task = TrainingTask(self.round, self.number, deadline, deadline - terms.grace, timeout=terms.timeout)
         self.own_tasks[silo] = task
-        self.other_tasks.append(task)
+        bisect.insort(
+            self.other_tasks, task, key=attrgetter("deadline")
+        )  # the last one, unless the timeout was lowered
         self.cohort[silo] = CohortMember(examples)
         self.training[silo] = self.cohort[silo]
         self.awaited_examples += examples
@@ -174,12 +190,14 @@ class Attempt(TrainingTask):
 
     # ---- how the attempt ends
 
-    def verdict(self, terms: RoundSettings, now: float, all_gone_at: float | None) -> Verdict | None:
+    def verdict(
+        self, terms: RoundSettings, now: float, all_gone_at: float | None, may_return: Callable[[str], bool]
+    ) -> Verdict | None:
         """Decide how the attempt ends; None: it goes on.
 
         It ends at once when the goal is reached, and also when waiting cannot change the result any more: every awaited
         member is gone, or all of them together could not make up the quorum. ``all_gone_at``: when the last awaited
-        member counts as gone; None while one is connected.
+        member counts as gone; None while one is connected. ``may_return``: as in `Membership`.
         """
         enough = self.accepted >= self.quorum and self.accepted_examples >= terms.min_examples
         if enough and self.accepted >= self.goal:
@@ -188,8 +206,14 @@ class Attempt(TrainingTask):
             reason = "" if enough else self._shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
             return Verdict(enough, reason, True)
         if all_gone_at is not None and all_gone_at <= now:
-            reason = "" if enough else self._shortage(self.accepted, reasons.QUORUM_LOST)
-            return Verdict(enough, reason, False)
+            if enough:
+                return Verdict(True, "", False)
+            # A new attempt could not open without the absent members either, and would only repeat the others' work.
+            returning = [member.examples for silo, member in self.training.items() if may_return(silo)]
+            examples = self.accepted_examples + sum(returning)
+            if self.accepted + len(returning) >= self.quorum and examples >= terms.min_examples:
+                return None
+            return Verdict(False, self._shortage(self.accepted, reasons.QUORUM_LOST), False)
         if self.ended and self.training:  # the others' scripts may still end, or fail
             return None
         most = self.accepted + len(self.training)
@@ -271,6 +295,7 @@ def new_attempt(
     if before is not None:
         participants |= {silo: CohortMember(member.examples) for silo, member in before.training.items()}
     attempt = Attempt(round, number, deadline, deadline - terms.grace, goal, terms.quorum, participants)
+    attempt.timeout = terms.timeout
     if before is not None:
         attempt.own_tasks = {silo: before.giver(silo) for silo in before.training}
         attempt.other_tasks = sorted(dict.fromkeys(attempt.own_tasks.values()), key=lambda task: task.deadline)

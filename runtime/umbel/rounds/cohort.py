@@ -49,5 +49,5 @@ def replace_finished(state: State, attempt: Attempt) -> None:
     while attempt.standby and attempt.replaced < len(attempt.cohort) - len(attempt.training):
         silo, examples = attempt.standby.popitem()
         if state.membership.is_available(silo):
-            attempt.call_up(silo, examples, state.now + state.terms.timeout, state.terms.grace)
+            attempt.call_up(silo, examples, state.terms, state.now)
             state.send_training(silo, attempt)

@@ -125,6 +125,16 @@ class Engine:
     def total(self) -> int:
         return self._state.terms.total
 
+    @property
+    def timeout(self) -> float:
+        """The round's, as edited."""
+        return self._state.terms.timeout
+
+    @property
+    def patience(self) -> float:
+        """See `umbel.manifest.resolve.patience_seconds`."""
+        return self._state.terms.patience
+
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)
 

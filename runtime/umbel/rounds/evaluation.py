@@ -27,6 +27,7 @@ class EvaluationAttempt:
     unnamed: dict[str, int] = field(default_factory=dict)
     test_silos: frozenset[str] = frozenset()
     tested: set[str] = field(default_factory=set)
+    timeout: float = math.inf  # the one from which the deadline was computed
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -66,6 +67,14 @@ class EvaluationAttempt:
         if silo in self.awaited:
             self.awaited.remove(silo)
             self.declined.add(silo)
+
+    def extend(self, timeout: float) -> bool:
+        """Moves the deadline if ``timeout`` is longer than the evaluation's. Returns whether it has moved."""
+        if timeout <= self.timeout:
+            return False
+        self.deadline += timeout - self.timeout
+        self.timeout = timeout
+        return True
 
     def ends_at(self, all_gone_at: float | None) -> float:
         """Returns when the evaluation ends if no more metrics arrive. ``all_gone_at``: when the last awaited member

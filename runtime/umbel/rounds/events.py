@@ -10,6 +10,8 @@ from collections.abc import Mapping
 
 from umbel.common.values import value
 
+UNSET = -1.0  # in `TermsChanged`: the field is not in the manifest any more
+
 
 @value
 class Joined:
@@ -22,6 +24,20 @@ class Joined:
     silo: str
     session: int
     examples: int
+
+
+@value
+class Loading:
+    """A silo has connected, and loads its data. It can take tasks once it has `Joined`."""
+
+    silo: str
+
+
+@value
+class GaveUp:
+    """A silo's client has ended with a failure, so the silo is not expected back soon."""
+
+    silo: str
 
 
 @value
@@ -203,8 +219,8 @@ class StartingChanged:
 class TermsChanged:
     """The event that fields of the manifest were edited while the job runs.
 
-    ``values``: the new numbers by name: ``total``, ``updates``, ``quorum``, ``activeDeadlineSeconds``. What is left out
-    keeps its value. Updates and quorum follow from the number of silos.
+    ``values``: the new numbers, by the names in `umbel.manifest.changes.TERM_BOUNDS`. What is left out keeps its value.
+    Updates and quorum follow from the number of silos.
     """
 
     values: Mapping[str, float]
@@ -245,6 +261,8 @@ class Tick:
 
 Event = (
     Joined
+    | Loading
+    | GaveUp
     | Declared
     | Left
     | UpdateArrived

@@ -21,6 +21,10 @@ def handle(state: State, event: ev.Event) -> None:
             _update_arrived(state, event)
         case ev.Joined():
             _joined(state, event)
+        case ev.Loading():
+            state.membership.begin_loading(event.silo, state.now)
+        case ev.GaveUp():
+            state.membership.give_up(event.silo)
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)
         case ev.Left():
@@ -62,10 +66,28 @@ def _edited(state: State, event: ev.Edit) -> None:
         return
     was_suspended = state.terms.suspended
     state.unsaved |= state.terms.edit(event)
+    state.apply_timeouts()
+    _extend_deadlines(state)
     if was_suspended and not state.terms.suspended:
         state.gathering_since = state.now
         state.evaluate_at_once = False
         state.membership.restart_waiting(state.now)
+
+
+def _extend_deadlines(state: State) -> None:
+    """A longer timeout applies to the open tasks too. A shorter one does not: members have planned with theirs."""
+    terms = state.terms
+    attempt = state.attempt_in_training()
+    if attempt is not None:
+        for task in (attempt, *attempt.other_tasks):
+            if task.extend(terms.timeout, terms.grace):
+                for silo in attempt.doing(task):
+                    state.send_extension(silo, task.round, task.number, task.deadline, evaluation=False)
+        attempt.other_tasks.sort(key=lambda task: task.deadline)
+    evaluation = state.evaluation
+    if state.phase is Phase.EVALUATING and evaluation is not None and evaluation.extend(terms.evaluation_timeout):
+        for silo in sorted(evaluation.awaited):
+            state.send_extension(silo, evaluation.round, evaluation.attempt, evaluation.deadline, evaluation=True)
 
 
 # ---- members

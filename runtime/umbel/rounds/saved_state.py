@@ -11,7 +11,9 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from umbel.rounds.actions import RoundOutcomes
+from umbel.rounds.attendance import Attendance
 from umbel.rounds.comparison import SiloSet
+from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
 from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import UpdateCounts
@@ -64,6 +66,8 @@ class SavedState:
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
+    attendance: Attendance = field(default_factory=Attendance)
+    pace: RoundPace = field(default_factory=RoundPace)
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
@@ -130,6 +134,8 @@ class SavedState:
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             "partial_work": asdict(self.partial_work),
+            "attendance": asdict(self.attendance),
+            "round_seconds": list(self.pace.durations),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
@@ -152,6 +158,8 @@ class SavedState:
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),
+            attendance=Attendance(**data.get("attendance", {})),
+            pace=RoundPace(list(data.get("round_seconds", ()))),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},

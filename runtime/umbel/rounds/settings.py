@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from umbel.job import FederatedJob
-from umbel.manifest.resolve import least_quorum, usual_updates
+from umbel.manifest.fields.rounds import GATHER_SECONDS
+from umbel.manifest.resolve import least_quorum, patience_seconds, usual_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import events as ev
 from umbel.rounds.saved_state import SavedState
@@ -15,12 +16,10 @@ class RoundSettings:
     def __init__(self, job: FederatedJob, saved: SavedState) -> None:
         rounds = job.spec.rounds
         spec = job.spec
-        if rounds.quorum is None or rounds.grace_seconds is None:
+        evaluation_timeout = spec.evaluation.timeout_seconds
+        if not (rounds.quorum and evaluation_timeout) or rounds.grace_seconds is None:
             raise ValueError("the job is not resolved")
         self.min_examples = spec.privacy.min_examples
-        self.timeout = float(rounds.timeout_seconds)
-        self.grace = float(rounds.grace_seconds)
-        self.gather = float(rounds.gather_seconds)
         self.buffered = rounds.mode == "Buffered"
         self.partial_updates = rounds.partial_updates
         self.rescale_cap = float(rounds.rescale_cap)
@@ -29,7 +28,6 @@ class RoundSettings:
         self.max_consecutive_abandoned = rounds.max_consecutive_abandoned
         self.seed = spec.seed
         self.evaluate_every = spec.evaluation.every_rounds
-        self.evaluation_timeout = float(spec.evaluation.timeout_seconds)
         self.least_quorum = min(rounds.quorum, least_quorum(spec))  # a simulation of FedAsync goes below minCohort
         self._selects = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
@@ -41,6 +39,10 @@ class RoundSettings:
             "updates": float(rounds.updates or 0),
             "quorum": float(rounds.quorum),
             "activeDeadlineSeconds": float(spec.active_deadline_seconds),
+            "timeoutSeconds": float(rounds.timeout_seconds),
+            "graceSeconds": float(rounds.grace_seconds),
+            "gatherSeconds": ev.UNSET if rounds.gather_seconds is None else float(rounds.gather_seconds),
+            "evaluationTimeoutSeconds": float(evaluation_timeout),
             "suspend": float(spec.suspend),
         }
         self._apply()
@@ -74,6 +76,12 @@ class RoundSettings:
         self.active_deadline = self._value("activeDeadlineSeconds")
         self.suspended = bool(self._value("suspend"))
         self._updates = int(self._value("updates"))
+        self.timeout = self._value("timeoutSeconds")
+        self.grace = min(self._value("graceSeconds"), self.timeout)
+        self.evaluation_timeout = self._value("evaluationTimeoutSeconds")
+        self.patience = patience_seconds(self._spec, self.timeout)
+        self.gather_is_set = self._value("gatherSeconds") != ev.UNSET
+        self.gather = self._value("gatherSeconds") if self.gather_is_set else max(GATHER_SECONDS, self.patience)
 
     def _value(self, name: str) -> float:
         return self._saved.edited(name, self._manifest[name])

@@ -15,7 +15,9 @@ from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
 
-STARTING_SECONDS = 600.0  # how long members that are starting are waited for, once the members are known
+# How long members that are starting are waited for, once the members are known. Pulling an image takes no longer in a
+# job with long rounds, and their gathering lasts a patience anyway.
+STARTING_SECONDS = 600.0
 
 
 class Phase(Enum):
@@ -55,8 +57,10 @@ class State:
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.membership.test_silos = job.spec.test_silos
         self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
+        self.apply_timeouts()
         self.phase = Phase.GATHERING
         self.gathering_since = now
+        self.round_opened_at: float | None = None  # in active seconds; None if an earlier process opened the round
         self.attempt: Attempt | None = None
         self.outcomes: do.RoundOutcomes | None = None  # kept while an attempt is being committed
         self.evaluation: EvaluationAttempt | None = None
@@ -76,6 +80,15 @@ class State:
         self.bound: frozenset[str] = frozenset()  # see `CohortBound`
         self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
         self.actions: list[do.Action] = []
+
+    def apply_timeouts(self) -> None:
+        self.membership.timeout = self.terms.timeout
+        self.membership.patience = self.terms.patience
+
+    def asks_every_silo(self) -> bool:
+        """Whether each round is meant to have an update of every member."""
+        members = self.membership.quorum_member_count()
+        return not self.membership.sampled and not self.terms.buffered and self.terms.updates(members) >= members
 
     def gather(self) -> None:
         self.phase = Phase.GATHERING
@@ -158,7 +171,14 @@ class State:
             left = max(0.0, task.deadline - self.now)
             self.actions.append(do.SendWrapUp(silo, session, task.round, task.number, left))
 
-    def send_cancel(self, silo: str, round: int, attempt: int, *, evaluation: bool) -> None:
+    def send_cancel(self, silo: str, round: int, attempt: int, *, evaluation: bool, repeats: bool = False) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
-            self.actions.append(do.SendCancel(silo, session, round, attempt, evaluation))
+            self.actions.append(do.SendCancel(silo, session, round, attempt, evaluation, repeats))
+
+    def send_extension(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:
+        session = self.membership.session_number(silo)
+        if session is not None:
+            grace = 0.0 if evaluation else self.terms.grace
+            left = max(0.0, deadline - self.now)
+            self.actions.append(do.SendExtension(silo, session, round, attempt, evaluation, left, grace))

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.rounds import actions as do
 from umbel.rounds import judging, preflight, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
@@ -162,7 +164,10 @@ def gathering_ends_at(state: State) -> float:
         return state.starting_until
     # A committed model is evaluated only once. So silos get the time to reconnect, however short gatherSeconds is.
     patience = max(state.terms.gather, GONE_AFTER) if state.saved.awaiting else state.terms.gather
-    return state.membership.wait_ends_at(state.gathering_since, patience)
+    if state.terms.gather_is_set:
+        return state.membership.wait_ends_at(state.gathering_since, patience)
+    ends_at = state.membership.wait_ends_at(state.gathering_since, patience, for_failed=GATHER_SECONDS)
+    return max(ends_at, state.membership.all_loaded_at())
 
 
 def _open_round(state: State) -> bool:
@@ -178,6 +183,8 @@ def _open_round(state: State) -> bool:
     _forget_the_gone(state)
     invited, standby = select_cohort(state, goal, round, number)
     state.saved.attempt = number
+    if number == 1:
+        state.round_opened_at = state.saved.active_seconds
     state.saved.trainings += state.terms.noise is not None
     state.unsaved = True
     before = state.attempt if state.going_on() else None
@@ -228,7 +235,9 @@ def _while_training(state: State) -> bool:
     if attempt.standby:
         replace_finished(state, attempt)
     awaited = reversed(attempt.training)  # from its start, a dict walks over the places of all that have answered
-    verdict = attempt.verdict(state.terms, state.now, state.membership.all_gone_at(awaited))
+    verdict = attempt.verdict(
+        state.terms, state.now, state.membership.all_gone_at(awaited), state.membership.may_return
+    )
     if verdict is not None:
         _close_attempt(state, attempt, verdict)
         return True
@@ -265,10 +274,12 @@ def _interruption(state: State, attempt: Attempt) -> str | None:
     return reasons.TOTAL_LOWERED if attempt.round > state.terms.total and not attempt.is_ending else None
 
 
-def _cancel_training(state: State, attempt: Attempt) -> None:
+def _cancel_training(state: State, attempt: Attempt, *, repeats: bool = False) -> None:
+    """``repeats``: another attempt at this round follows."""
     for silo in attempt.training:
         task = attempt.giver(silo)
-        state.send_cancel(silo, task.round, task.number, evaluation=False)
+        same_work = repeats and state.membership.patient and task.round == attempt.round
+        state.send_cancel(silo, task.round, task.number, evaluation=False, repeats=same_work)
 
 
 def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
@@ -276,7 +287,10 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     attempt.continues = state.terms.buffered and verdict.commit and attempt.round < state.terms.total
     outcomes = _outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
-        _cancel_training(state, attempt)
+        _cancel_training(state, attempt, repeats=not verdict.commit)
+    if state.asks_every_silo() and not attempt.is_ending:
+        expected = state.membership.quorum_member_count() - attempt.ended
+        state.saved.attendance.note_attempt(outcomes, expected, commits=verdict.commit)
     if verdict.commit and scripts.separate_closing(state, attempt):
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:
@@ -305,7 +319,9 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
 
 def _outcomes(state: State, attempt: Attempt, *, deadline: bool) -> do.RoundOutcomes:
     membership = state.membership
-    return attempt.outcomes(deadline=deadline, connected=membership.is_connected, queued=membership.queued())
+    outcomes = attempt.outcomes(deadline=deadline, connected=membership.is_connected, queued=membership.queued())
+    absent = membership.quorum_member_count() - outcomes.invited if state.asks_every_silo() else 0
+    return replace(outcomes, absent=absent) if absent > 0 else outcomes
 
 
 def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutcomes, *, counted: bool) -> None:
@@ -351,9 +367,12 @@ def _evaluation_due(state: State) -> bool:
 
 
 def _open_evaluation(state: State) -> bool:
-    cohort = frozenset(state.membership.evaluators(state.going_on()))
+    busy = state.going_on()
+    # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
+    cohort = frozenset(state.membership.evaluators(busy)) | state.membership.just_left(state.now).difference(busy)
     deadline = state.now + state.terms.evaluation_timeout
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
+    evaluation.timeout = state.terms.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
     state.evaluation = evaluation
     if state.terms.noise is not None:
@@ -378,6 +397,8 @@ def _while_evaluating(state: State) -> bool:
     for silo in sorted(evaluation.awaited):
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
     if over:
+        if state.end is None and state.asks_every_silo():
+            state.saved.attendance.note_evaluation(late=sum(map(state.membership.is_connected, evaluation.awaited)))
         state.phase = Phase.RELEASING
         state.unmasking = state.masks_evaluations
         if state.unmasking:
@@ -390,6 +411,9 @@ def _while_evaluating(state: State) -> bool:
 
 
 def release(state: State) -> None:
+    if state.round_opened_at is not None:
+        state.saved.pace.note_round(state.saved.active_seconds - state.round_opened_at)
+        state.round_opened_at = None
     state.saved.awaiting = False
     state.evaluate_at_once = False
     state.unsaved = True
@@ -437,7 +461,7 @@ def _causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Ite
         limit = f", beyond limits.maxAbs {job.spec.limits.max_abs:g}" if reason == "OUT_OF_RANGE" else ""
         yield count, f"the update was refused: {reason}{limit}"
     if outcomes.timed_out:
-        seconds = job.spec.rounds.timeout_seconds
+        seconds = int(attempt.timeout)
         yield outcomes.timed_out, f"the training or a transfer was not done in {seconds} s: raise rounds.timeoutSeconds"
     if outcomes.lost:
         yield outcomes.lost, "the client was gone"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from umbel.rounds import preflight, reasons, transitions
 from umbel.rounds.state import Phase, State
-from umbel.rounds.warnings import warnings_of
+from umbel.rounds.warnings import DEADLINE_TOO_NEAR, attendance_warnings, warnings_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +17,8 @@ class View:
     ``phase``: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
 
     ``round``: the one that is open, that is being evaluated or released, or that comes next. ``seconds_left``: to the
-    deadline of the training or evaluation; None in other phases.
+    deadline of the training or evaluation; None in other phases. ``seconds_to_end``: until round ``total`` is done, at
+    the measured pace; None if that is unknown. A script or ``stopWhen`` may end the job sooner.
     """
 
     phase: str
@@ -33,6 +34,11 @@ class View:
     epsilon: float | None = None  # what is spent of the privacy budget
     preparing: bool = False  # spec.prepare has no result yet
     warnings: Mapping[str, str] = field(default_factory=dict)  # by kind
+    seconds_to_end: float | None = None
+    timeout: float = 0.0  # with ``evaluation_timeout``: as edited while the job runs
+    evaluation_timeout: float = 0.0
+    rounds_without_a_silo: int = 0  # with the next: in a row, and 0 unless every round asks every silo
+    rounds_with_late_evaluations: int = 0
 
 
 def view_of(state: State, now: float) -> View:
@@ -40,6 +46,7 @@ def view_of(state: State, now: float) -> View:
     reason, message = _explain(state, now)
     round, attempt, invited = _current_round(state)
     noise = state.terms.noise
+    seconds_to_end = _seconds_to_end(state, now)
     return View(
         phase=_phase(state),
         round=round,
@@ -52,10 +59,44 @@ def view_of(state: State, now: float) -> View:
         reason=reason,
         message=message,
         epsilon=noise.spent(state.saved.trainings, state.saved.evaluations) if noise else None,
-        warnings=warnings_of(
-            state.job, state.saved.partial_work, state.saved.stopping, ended=bool(state.saved.outcome)
-        ),
+        warnings=_warnings(state),
+        seconds_to_end=seconds_to_end,
+        timeout=state.terms.timeout,
+        evaluation_timeout=state.terms.evaluation_timeout,
+        rounds_without_a_silo=state.saved.attendance.rounds_without_a_silo,
+        rounds_with_late_evaluations=state.saved.attendance.late_evaluations_in_a_row,
     )
+
+
+def _seconds_to_end(state: State, now: float) -> float | None:
+    saved = state.saved
+    pace = saved.pace.seconds_per_round
+    if pace is None or saved.outcome or state.terms.suspended:
+        return None
+    rounds_left = max(0, state.terms.total - saved.committed + saved.awaiting)
+    if state.round_opened_at is None:
+        return rounds_left * pace
+    in_open_round = saved.active_seconds + max(0.0, now - state.now) - state.round_opened_at
+    return max(0.0, rounds_left * pace - min(pace, in_open_round))
+
+
+def _warnings(state: State) -> dict[str, str]:
+    saved = state.saved
+    terms = state.terms
+    ended = bool(saved.outcome)
+    warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=terms.timeout, ended=ended)
+    warnings |= attendance_warnings(saved.attendance, terms.timeout, terms.evaluation_timeout, ended=ended)
+    seconds_to_end = _seconds_to_end(state, state.now)
+    may_end_early = terms.has_script or state.job.spec.rounds.stop_when.metric is not None
+    if seconds_to_end is not None and saved.pace.overruns(
+        seconds_to_end, saved.active_seconds, terms.active_deadline, may_end_early=may_end_early
+    ):
+        unless = ", unless it stops early" if may_end_early else ""
+        warnings[DEADLINE_TOO_NEAR] = (
+            f"spec.activeDeadlineSeconds: at the measured pace, the job fails after {terms.active_deadline:.0f} s and "
+            f"before round {terms.total}{unless}; raise it"
+        )
+    return warnings
 
 
 def _phase(state: State) -> str:

@@ -1,4 +1,4 @@
-"""Says when a training has gone wrong without failing: updates were cut short, or the model has become worse.
+"""Says when a training goes wrong without failing: silos miss rounds, time runs out, or the model becomes worse.
 
 The console, the job's status and the report all show these texts. They have counts, and never name a silo.
 """
@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from umbel.job import FederatedJob
 from umbel.rounds.actions import RoundOutcomes
+from umbel.rounds.attendance import Attendance
 from umbel.rounds.stopping import EarlyStopping
 
 # The kinds of warnings, which are also the reasons of the job's condition.
@@ -16,12 +17,16 @@ EXTRAPOLATED = "Extrapolated"
 TIMEOUT_TOO_SHORT = "TimeoutTooShort"
 UPDATES_CUT_SHORT = "UpdatesCutShort"
 LOSS_ROSE = "LossRose"
+SILOS_MISSING = "SilosMissing"
+EVALUATIONS_LATE = "EvaluationsLate"
+DEADLINE_TOO_NEAR = "DeadlineTooNear"
 
 IF_EARLY = "If that round is early, try a lower learning rate, in the silos or in spec.strategy.parameters"
 
 # The deadline is too short once most updates were cut short in so many rounds in a row, with so many updates in all.
 STREAK_ROUNDS = 3
 STREAK_UPDATES = 6
+MISSED_IN_A_ROW = 2  # one missed round or evaluation may be an accident
 
 
 @dataclass(slots=True)
@@ -51,8 +56,10 @@ class UpdateCounts:
             self.had_no_full_update = True
 
 
-def warnings_of(job: FederatedJob, work: UpdateCounts, losses: EarlyStopping, *, ended: bool) -> dict[str, str]:
-    """Returns the text of each warning by its kind. A text does not change while the job runs."""
+def warnings_of(
+    job: FederatedJob, work: UpdateCounts, losses: EarlyStopping, *, timeout: float, ended: bool
+) -> dict[str, str]:
+    """Returns the warnings about updates and the loss, by their kinds. ``timeout``: the round's, as edited."""
     rounds = job.spec.rounds
     found = {}
     if work.had_no_full_update and rounds.partial_updates == "Rescale":
@@ -62,7 +69,7 @@ def warnings_of(job: FederatedJob, work: UpdateCounts, losses: EarlyStopping, *,
         )
     if work.timeout_too_short:
         found[TIMEOUT_TOO_SHORT] = (
-            f"spec.rounds.timeoutSeconds: {rounds.timeout_seconds} is too short: round after round, most updates were "
+            f"spec.rounds.timeoutSeconds: {timeout:.0f} is too short: round after round, most updates were "
             "cut short; raise it, or train less in a round"
         )
     if ended and work.partial:
@@ -73,3 +80,32 @@ def warnings_of(job: FederatedJob, work: UpdateCounts, losses: EarlyStopping, *,
             remedy = "spec.model.keep has kept the best model"
         found[LOSS_ROSE] = f"{losses.rise}; {remedy}. {IF_EARLY}"
     return found
+
+
+def attendance_warnings(
+    counts: Attendance, timeout: float, evaluation_timeout: float, *, ended: bool
+) -> dict[str, str]:
+    """Returns the warnings about silos that miss rounds or evaluations, by their kinds. They go when the cause does."""
+    warnings = {}
+    # At the end, the job's table of silos says which of them have missed rounds.
+    if not ended and counts.rounds_without_a_silo >= MISSED_IN_A_ROW:
+        causes = []
+        if counts.slow:
+            causes.append(f"{_silos(counts.slow)} not finish in {timeout:.0f} s: raise spec.rounds.timeoutSeconds")
+        if counts.absent:
+            causes.append(
+                f"{_silos(counts.absent)} not take part: see the silos' states, and for a link that keeps dropping, "
+                "raise spec.rounds.timeoutSeconds, of which a tenth is waited"
+            )
+        warnings[SILOS_MISSING] = f"round after round, {'; '.join(causes)}"
+    remedy = "raise spec.evaluation.timeoutSeconds"
+    if ended and counts.late_evaluations:
+        warnings[EVALUATIONS_LATE] = f"{counts.late_evaluations:,} of the evaluations lacked a late silo; {remedy}"
+    elif counts.late_evaluations_in_a_row >= MISSED_IN_A_ROW:
+        fault = f"round after round, a silo did not evaluate in {evaluation_timeout:.0f} s, so the metrics lack it"
+        warnings[EVALUATIONS_LATE] = f"{fault}; {remedy}"
+    return warnings
+
+
+def _silos(count: int) -> str:
+    return "1 silo did" if count == 1 else f"{count} silos did"

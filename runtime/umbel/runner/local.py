@@ -107,7 +107,7 @@ def run_job(
             quorum=job.spec.rounds.quorum or 1,
             port=port,
             presenter=advising,
-            awaited=() if "gather_seconds" in job.spec.rounds.model_fields_set else list(silos),
+            awaited=list(silos) if job.spec.rounds.gather_seconds is None else (),
             deadline=math.inf if debugged else job.spec.active_deadline_seconds,
             fork_servers=fork_servers,
             preflight=job.spec.preflight,

@@ -97,8 +97,11 @@ class MaskedRounds:
         context.reply_bound = model.reply_bound
         fine = update_words.start_of(context, model.weights).unequal
         self.length = 8 * update_words.length_of(model.query, strategy, fine=fine)
-        patience = min(STEP_SECONDS, spec.rounds.timeout_seconds / 4)  # the others need time to upload
+        patience = min(self._step_seconds(), self._core.engine.timeout / 4)  # the others need time to upload
         self._updates = ServerSum(context, self._send, self._host.clock(), patience)
+
+    def _step_seconds(self) -> float:
+        return max(STEP_SECONDS, self._core.engine.patience)
 
     def _begin_unmasking(self, action: do.Unmask) -> None:
         now = self._host.clock()
@@ -109,7 +112,7 @@ class MaskedRounds:
         kind = pb.SumContext.EVALUATION_METRICS if action.evaluation else pb.SumContext.TRAINING_METRICS
         context = self._context(kind, action.round, action.attempt, dict.fromkeys(action.survivors, 0))
         context.census = self._outdated.isdisjoint(action.survivors)
-        self._metrics = MetricSum(self._job, context, self._send, now, STEP_SECONDS)
+        self._metrics = MetricSum(self._job, context, self._send, now, self._step_seconds())
 
     def _end(self) -> None:
         for each in self._sums():

@@ -26,6 +26,7 @@ from umbel.secure_aggregation.carries import LongNumbers
 from umbel.secure_aggregation.silo_sum import has_carries, points_of, roll_of
 from umbel.wire import umbel_pb2 as pb
 
+# The shortest waits for a silo's answer. A job whose patience is longer waits for that long.
 STEP_SECONDS = 20.0
 UNMASKING_SECONDS = 45.0
 MAX_KEYS_BYTES = 32 * 1024  # they are passed on to every silo
@@ -184,7 +185,7 @@ class ServerSum:
         self.drop(self.present.difference(survivors))
         self.survivors = sorted(survivors)
         self.stage = SumStage.CONFIRMING
-        self.deadline = now + UNMASKING_SECONDS
+        self.deadline = now + max(UNMASKING_SECONDS, self._patience)
         self._tell_all(survivors=pb.Names(names=self.survivors))
         self.tick(now)
 

@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from umbel.common.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
+from umbel.manifest.changes import TERM_BOUNDS
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
@@ -14,7 +15,7 @@ from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import Publication
 
 # The field that was edited, by the term that changed. The quorum always comes together with the updates.
-EDITED_FIELDS = {"total": "total", "updates": "silos", "activeDeadlineSeconds": "activeDeadlineSeconds"}
+EDITED_FIELDS = {name: name for name in TERM_BOUNDS if name != "quorum"} | {"updates": "silos"}
 
 
 class ControlledEngine(Protocol):
@@ -51,7 +52,7 @@ class OperatorControl:
         self._driver.feed(event)
 
     def status(self) -> dict[str, Any]:
-        return self._publication.status(self._driver.view())
+        return self._publication.status(self._driver.view()) | {"editable": sorted(TERM_BOUNDS)}
 
     def set_members(self, silos: frozenset[str]) -> None:
         self._members = silos
@@ -77,7 +78,7 @@ class OperatorControl:
         """Only the first round waits for them, so that a silo that approves late holds up nobody."""
         self._driver.feed(ev.StartingChanged(silos, first_round_only=True))
 
-    def set_terms(self, values: Mapping[str, int]) -> None:
+    def set_terms(self, values: Mapping[str, float]) -> None:
         """``values``: the new numbers, as in `ev.TermsChanged`. Raises JobError, and then changes nothing."""
         if "quorum" in values and values["quorum"] < self._driver.engine.least_quorum:
             least = self._driver.engine.least_quorum

@@ -18,6 +18,7 @@ from umbel.job import JobError
 from umbel.manifest.changes import TERM_BOUNDS
 from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.manifest.fields.scalars import MAX_URI
+from umbel.rounds.events import UNSET
 from umbel.server.control import OperatorControl
 from umbel.wire.address import join, split
 from umbel.wire.credentials import Credentials
@@ -189,15 +190,19 @@ def settings_of(body: Any) -> dict[str, dict[str, Any]]:
     return body
 
 
-def edits_of(body: Any) -> tuple[dict[str, int], str | None]:
+def edits_of(body: Any) -> tuple[dict[str, float], str | None]:
     """Returns the changed numbers, and the URI of ``output``; None if it is not in the body. Raises HTTPBadRequest."""
     if not isinstance(body, dict) or not body.keys() <= {*TERM_BOUNDS, "output"}:
         raise web.HTTPBadRequest(text=f"the body must be an object with some of {', '.join(TERM_BOUNDS)}, output\n")
     numbers = {name: value for name, value in body.items() if name != "output"}
     for name, value in numbers.items():
+        if name == "gatherSeconds" and value is None:
+            numbers[name] = UNSET
+            continue
         low, high = TERM_BOUNDS[name]
-        if type(value) is not int or not low <= value <= high:
-            raise web.HTTPBadRequest(text=f"{name} must be an integer from {low} to {high}\n")
+        types, kind = ((int, float), "a number") if name == "graceSeconds" else ((int,), "an integer")
+        if type(value) not in types or not low <= value <= high:
+            raise web.HTTPBadRequest(text=f"{name} must be {kind} from {low} to {high}\n")
     if ("updates" in numbers) != ("quorum" in numbers) or numbers.get("quorum", 0) > numbers.get("updates", 0):
         raise web.HTTPBadRequest(text="updates and quorum must come together, and quorum must not be larger\n")
     output = body.get("output")

@@ -60,7 +60,7 @@ class EngineDriver:
         self.strategy = self.coordinator.model.strategy
         self.model = model
         self.finished = asyncio.Event()
-        self.preflights = Preflights(self.engine.preflight_is_due, self.feed)
+        self.preflights = Preflights(self.engine, self.feed)
         self._job = job
         self._saver = saver
         self._publication = publication
@@ -191,6 +191,8 @@ class EngineDriver:
                 self._sessions.send(action.session, messages.wrap_up(action))
             case do.SendCancel():
                 self._sessions.send(action.session, messages.cancel(action))
+            case do.SendExtension():
+                self._sessions.send(action.session, messages.extension(action, self._timeout_for_members()))
             case do.EndSession():
                 delay = self._returns.delay(action.retry_after, time.monotonic()) if action.retry_after else 0.0
                 self._sessions.end(action.session, messages.refused(action.reason, delay))
@@ -223,16 +225,21 @@ class EngineDriver:
         difference = self.model.difference_to(version)
         if difference is not None:
             message.task.model_difference.CopyFrom(difference)
+        message.task.timeout_seconds = self._timeout_for_members()
         message.task.rounds = action.round - 1 if action.ending else self.engine.total
         message.task.committed.CopyFrom(messages.committed(self.coordinator, action.silo))
         return message
+
+    def _timeout_for_members(self) -> float:
+        """A pool's devices get 0. They are rarely selected twice in a row, so they should not work past a deadline."""
+        return 0.0 if self._job.spec.pool else self.engine.timeout
 
     def preflight(self, silo: str) -> pb.Preflight:
         """Returns what a silo should try before round 1."""
         spec = self._job.spec
         if spec.privacy.differential_privacy is not None:
             return pb.Preflight()
-        first = do.SendTask(silo, 0, 1, 0, False, spec.rounds.timeout_seconds, 0.0, True)
+        first = do.SendTask(silo, 0, 1, 0, False, self.engine.timeout, 0.0, True)
         return pb.Preflight(task=self._task(first).task, evaluates=bool(spec.evaluation.every_rounds))
 
     def queue(self, step: Step) -> None:
@@ -251,6 +258,7 @@ class EngineDriver:
         for frame in self.coordinator.failure_frames:
             self._log("traceback", frame=frame)
         self._log("finished", outcome=end.outcome, reason=end.reason, message=end.message)
+        self._sessions.handover.patience = self.engine.patience
         self._sessions.finish(self.farewell, has_model=end.outcome == "Complete")
         self.finished.set()
 

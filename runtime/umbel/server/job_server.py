@@ -239,7 +239,7 @@ class JobServer:
         """
         engine = self._driver.engine
         at_least = self._members if self._ended_before else 0
-        limit = time.monotonic() + handover.longest_seconds(self._job.spec.rounds.timeout_seconds)
+        limit = time.monotonic() + handover.longest_seconds(engine.timeout, engine.patience)
         if self._options.operator or self._options.observer:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._publication.ended_was_read.wait(), handover.ASK_SECONDS)

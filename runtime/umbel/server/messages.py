@@ -174,9 +174,21 @@ def wrap_up(action: do.SendWrapUp) -> pb.ServerMessage:
 
 
 def cancel(action: do.SendCancel) -> pb.ServerMessage:
+    phase = pb.EVALUATE if action.evaluation else pb.TRAIN
     return pb.ServerMessage(
-        cancel=pb.Cancel(
-            round=action.round, attempt=action.attempt, phase=pb.EVALUATE if action.evaluation else pb.TRAIN
+        cancel=pb.Cancel(round=action.round, attempt=action.attempt, phase=phase, repeats=action.repeats)
+    )
+
+
+def extension(action: do.SendExtension, timeout_seconds: float) -> pb.ServerMessage:
+    return pb.ServerMessage(
+        extension=pb.Extension(
+            round=action.round,
+            attempt=action.attempt,
+            phase=pb.EVALUATE if action.evaluation else pb.TRAIN,
+            seconds_left=action.seconds_left,
+            grace_seconds=action.grace_seconds,
+            timeout_seconds=timeout_seconds,
         )
     )
 

@@ -48,7 +48,7 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
     evaluating = transfers.exact / link if evaluation.every_rounds else 0
     for setting, allowed, needed, work in (
         ("spec.rounds.timeoutSeconds", rounds.timeout_seconds, training, "training"),
-        ("spec.evaluation.timeoutSeconds", evaluation.timeout_seconds, evaluating, "evaluating"),
+        ("spec.evaluation.timeoutSeconds", evaluation.timeout_seconds or math.inf, evaluating, "evaluating"),
         ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, rounds.total * training, "all training"),
     ):
         if needed >= allowed:

@@ -117,13 +117,14 @@ class ClientMessage(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., declare: _Optional[_Union[Declare, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., decline: _Optional[_Union[Decline, _Mapping]] = ..., stored: _Optional[_Union[Stored, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ...) -> None: ...
 
 class ServerMessage(_message.Message):
-    __slots__ = ("welcome", "task", "wrap_up", "cancel", "finished", "refused", "sum", "question")
+    __slots__ = ("welcome", "task", "wrap_up", "cancel", "finished", "refused", "extension", "sum", "question")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
     WRAP_UP_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
+    EXTENSION_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     welcome: Welcome
@@ -132,9 +133,10 @@ class ServerMessage(_message.Message):
     cancel: Cancel
     finished: Finished
     refused: Refused
+    extension: Extension
     sum: SumStep
     question: Question
-    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., task: _Optional[_Union[Task, _Mapping]] = ..., wrap_up: _Optional[_Union[WrapUp, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., finished: _Optional[_Union[Finished, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., question: _Optional[_Union[Question, _Mapping]] = ...) -> None: ...
+    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., task: _Optional[_Union[Task, _Mapping]] = ..., wrap_up: _Optional[_Union[WrapUp, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., finished: _Optional[_Union[Finished, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., extension: _Optional[_Union[Extension, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., question: _Optional[_Union[Question, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_versions", "features", "software", "failure")
@@ -301,7 +303,7 @@ class Stored(_message.Message):
     def __init__(self) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "rounds", "committed", "model_difference")
+    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "timeout_seconds", "rounds", "committed", "model_difference")
     class StrategyParametersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -322,6 +324,7 @@ class Task(_message.Message):
     TRAINING_LOSS_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     MODEL_CODEC_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_SECONDS_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     MODEL_DIFFERENCE_FIELD_NUMBER: _ClassVar[int]
@@ -338,10 +341,11 @@ class Task(_message.Message):
     training_loss: bool
     accepts_partial: bool
     model_codec: str
+    timeout_seconds: float
     rounds: int
     committed: Committed
     model_difference: ModelDifference
-    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., model_difference: _Optional[_Union[ModelDifference, _Mapping]] = ...) -> None: ...
+    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., timeout_seconds: _Optional[float] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., model_difference: _Optional[_Union[ModelDifference, _Mapping]] = ...) -> None: ...
 
 class ModelDifference(_message.Message):
     __slots__ = ("base", "digest")
@@ -392,14 +396,32 @@ class WrapUp(_message.Message):
     def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., seconds_left: _Optional[float] = ...) -> None: ...
 
 class Cancel(_message.Message):
-    __slots__ = ("round", "attempt", "phase")
+    __slots__ = ("round", "attempt", "phase", "repeats")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
+    REPEATS_FIELD_NUMBER: _ClassVar[int]
     round: int
     attempt: int
     phase: Phase
-    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ...) -> None: ...
+    repeats: bool
+    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., repeats: bool = ...) -> None: ...
+
+class Extension(_message.Message):
+    __slots__ = ("round", "attempt", "phase", "seconds_left", "grace_seconds", "timeout_seconds")
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    PHASE_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_LEFT_FIELD_NUMBER: _ClassVar[int]
+    GRACE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    round: int
+    attempt: int
+    phase: Phase
+    seconds_left: float
+    grace_seconds: float
+    timeout_seconds: float
+    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., timeout_seconds: _Optional[float] = ...) -> None: ...
 
 class Finished(_message.Message):
     __slots__ = ("outcome", "reason", "has_model", "model_version", "model_digest", "committed")

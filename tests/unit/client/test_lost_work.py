@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from umbel.client import notices
-from umbel.client.running_task import RunningTask
+from umbel.client.running_task import RunningTask, Work
 from umbel.client.usercode import remote
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
@@ -52,11 +52,12 @@ async def joined(folder: Path, algorithm: str = ""):
 
 
 def task(round_: int) -> RunningTask:
-    return RunningTask(pb.Task(phase=pb.TRAIN, round=round_), asyncio.get_running_loop().time())
+    now = asyncio.get_running_loop().time()
+    return RunningTask(pb.Task(phase=pb.TRAIN, round=round_), now, Work(due_at=now))
 
 
 async def test_after_a_call_that_hangs_the_next_task_gets_a_new_process(tmp_path, monkeypatch):
-    monkeypatch.setattr(remote, "SHORTEST_TASK", 0.1)
+    monkeypatch.setattr(remote, "MIN_OVERRUN_SECONDS", 0.1)
     async with joined(tmp_path) as code:
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(code.perform(task(1)), 0.01)

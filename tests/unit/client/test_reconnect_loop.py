@@ -464,7 +464,7 @@ async def test_a_declined_task_that_comes_again_is_declined_without_another_try(
         assert (await session.heard()).WhichOneof("kind") == "decline"
 
 
-async def test_after_a_restart_of_the_server_the_task_is_done_again(server, tmp_path):
+async def test_after_a_restart_of_a_server_that_names_no_timeout_a_running_task_is_done_again(server, tmp_path):
     app = Gated()
     async with running(app, server, tmp_path):
         session = await server.joined()

@@ -10,7 +10,7 @@ import xxhash
 
 import umbel
 from umbel.client import explanations
-from umbel.client.tasks import UploadTime
+from umbel.client.task_transfers import UploadTime
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from umbel.client.running_task import RunningTask
-from umbel.client.tasks import TaskRunner
+from umbel.client.task_transfers import TaskTransfers
 from umbel.common.backoff import Backoff
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
@@ -16,7 +16,7 @@ from umbel.wire.transport import TransportError
 
 @pytest.mark.parametrize("upload", [False, True])
 async def test_they_grow_only_while_no_bytes_arrive(upload: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = TaskRunner(Mock(), AsyncMock(), lambda: Backoff(1, 30, fixed=1), None, Mock(), Mock())
+    runner = TaskTransfers(Mock(), AsyncMock(), lambda: Backoff(1, 30, fixed=1), Mock(), Mock())
     running = RunningTask(pb.Task(), 0.0)
     transfer = runner._request
     if upload:

@@ -14,11 +14,12 @@ from unit.faults.setting import Setting
 from unit.faults.witness import Witness
 
 from umbel.core.coordinator import Coordinator
-from umbel.core.global_model import Arrival, GlobalModel
+from umbel.core.global_model import Arrival
 from umbel.core.host import SavedState, Step, complete
 from umbel.core.round_record import RoundRecord
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.secure_aggregation.server_side import aggregation_of
 
 Message = do.SendTask | do.SendWrapUp | do.SendCancel | do.EndSession | do.Finish
 Ack = tuple[str, str]
@@ -62,7 +63,9 @@ class SimulatedServer:
         self.clock = self.date = clock
         self._danger = danger
         self._deliver = deliver
-        self.global_model = GlobalModel(setting.job, setting.down, disk.model.copy(), copy.deepcopy(disk.arrays))
+        self.global_model = aggregation_of(setting.job).model(
+            setting.down, disk.model.copy(), copy.deepcopy(disk.arrays)
+        )
         self._model = self.global_model.model
         self._steps: deque[Step] = deque()
         self._endings = 0
@@ -72,6 +75,10 @@ class SimulatedServer:
         self._core = Coordinator(setting.job, self.global_model, self, self, epoch=epoch, members=None, saved=saved)
         self.engine, self.feed = self._core.engine, self._core.handle
         witness.restarted(disk.version, self._model, self.engine.snapshot()["committed"])
+
+    @property
+    def wake_at(self) -> float | None:
+        return self.engine.wake_at
 
     # ---- what members do
 

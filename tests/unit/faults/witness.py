@@ -18,10 +18,12 @@ from unit.faults.disk import Bytes
 from unit.faults.oracle import Taken
 
 from umbel.job import FederatedJob
+from umbel.manifest.resolve import gather_seconds, patience_seconds
 from umbel.rounds import actions as do
 from umbel.tensors.layout import Layout
 
 SLACK = 60.0  # seconds for what the simulation itself takes: restarts of the server, slow disks
+SUM_STEPS = 4  # of a secure sum of metrics, each of which may wait for an absent silo
 
 
 class Violation(AssertionError):
@@ -41,6 +43,10 @@ class Witness:
         self._since: float | None = None  # when the quorum became connected, or the last progress after that
         self.commits = 0
         self.refusals = 0
+
+    @property
+    def silos_in_round(self) -> frozenset[str]:
+        return frozenset(self._taken)
 
     def _hold(self, truth: bool, invariant: str, what: str) -> None:
         if not truth:
@@ -141,5 +147,7 @@ class Witness:
         self._since = now if self._since is None else self._since
         rounds, evaluation = self._job.spec.rounds, self._job.spec.evaluation
         grace = rounds.grace_seconds or 0.0
-        bound = rounds.gather_seconds + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
+        bound = gather_seconds(self._job.spec) + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
+        if self._job.spec.privacy.secure_aggregation:
+            bound += SUM_STEPS * patience_seconds(self._job.spec)
         self._hold(now - self._since <= bound, "I6", f"no progress for {now - self._since:.0f} s with a quorum there")

@@ -42,6 +42,8 @@ class Outcome:
 class World:
     """Implements `members.Network`."""
 
+    server_type = SimulatedServer
+
     def __init__(self, job: FederatedJob, seed: int, faults: Faults) -> None:
         self.now = 0.0
         self.crashes = 0
@@ -59,8 +61,10 @@ class World:
         self._server: SimulatedServer | None = None
         self._working = False
         self._tick_at: float | None = None
-        generators = {name: random.Random(f"{seed}/{name}") for name in sorted(self._everybody)}
-        self._members = {name: Member(name, self, faults, self._setting.up, rng) for name, rng in generators.items()}
+        self._members = {name: self._new_member(name, random.Random(f"{seed}/{name}")) for name in sorted(self._names)}
+
+    def _new_member(self, name: str, rng: random.Random) -> Member:
+        return Member(name, self, self._faults, self._setting.up, rng)
 
     # ---- what members use
 
@@ -90,7 +94,7 @@ class World:
         """Starts a server. It learns the job's members a moment later, as after a restart in a cluster."""
         self._epoch += 1
         self._working, self._tick_at = False, None
-        self._server = SimulatedServer(
+        self._server = self.server_type(
             self._setting,
             self._disk,
             self._witness,
@@ -131,7 +135,7 @@ class World:
         """Tick when the engine asks for it, work when there is some."""
         view = server.engine.view(self.now)
         self._witness.at(self.now, view.connected, view.phase == "Suspended", server.finished)
-        wake = server.engine.wake_at
+        wake = server.wake_at
         if wake is not None and wake != self._tick_at:
             self._tick_at = wake
             self.later(max(0.0, wake - self.now), lambda: self._tick(server, wake))

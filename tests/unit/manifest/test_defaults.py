@@ -18,7 +18,6 @@ class TestDefaults:
             "updates": 5,
             "quorum": 4,
             "timeoutSeconds": 600,
-            "gatherSeconds": 60,
             "graceSeconds": 60,
             "partialUpdates": "AsIs",
             "rescaleCap": 4,
@@ -27,7 +26,7 @@ class TestDefaults:
             "stopWhen": {},
         }
         assert (spec.seed, spec.suspend, spec.active_deadline_seconds) == (0, False, 604_800)
-        assert (spec.evaluation.every_rounds, spec.evaluation.timeout_seconds) == (1, 120)
+        assert (spec.evaluation.every_rounds, spec.evaluation.timeout_seconds) == (1, 600)
         assert (spec.privacy.min_cohort, spec.privacy.min_examples) == (3, 11)
         assert (spec.limits.max_examples, spec.limits.max_abs) == (10**9, 1024.0)
         assert (spec.strategy.name, spec.strategy.weighting) == ("FedAvg", "Examples")

@@ -30,7 +30,6 @@ class TestRisks:
             ({"spec__evaluation__everyRounds": 0}, "spec.evaluation.everyRounds"),
             ({"spec__model__retain": False}, "spec.model.retain"),
             ({"spec__app__image": "example.org/app:1"}, "spec.app.image"),
-            ({"spec__activeDeadlineSeconds": 60}, "spec.activeDeadlineSeconds"),
             (
                 {
                     "spec__rounds__stopWhen": {"metric": "x", "plateau": {"patience": 3}},

@@ -125,9 +125,11 @@ def test_a_round_ends_when_the_missing_examples_can_no_longer_arrive() -> None:
     assert only(play.decline("s2"), do.Abandon).reason == reasons.TOO_FEW_EXAMPLES
 
 
-def test_a_round_is_abandoned_early_when_all_awaited_members_are_gone(play: Play) -> None:
+def test_a_round_is_abandoned_early_when_all_awaited_members_have_given_up(play: Play) -> None:
     play.updates("s0", "s1")
     play.leave("s2", "s3")
+    for silo in ("s2", "s3"):
+        play.tell(ev.GaveUp(silo))
     assert of(play.wait(14), do.Abandon) == []
     assert only(play.wait(1), do.Abandon).reason == reasons.QUORUM_LOST
 

@@ -26,6 +26,7 @@ def test_every_connected_member_evaluates_the_new_model() -> None:
     play.join_all()
     play.updates("s0", "s1", "s2", "s3")
     play.leave("s0")
+    play.wait(15)
     actions = play.committed()
     assert only(actions, do.OpenEvaluation) == do.OpenEvaluation(1, 1, frozenset({"s1", "s2", "s3", "s4"}))
     tasks = of(actions, do.SendTask)
@@ -55,6 +56,7 @@ def test_an_evaluation_without_connected_members_closes_at_once_without_metrics(
     play.join_all()
     play.updates("s0", "s1", "s2", "s3")
     play.leave("s0", "s1", "s2", "s3")
+    play.wait(15)
     assert kinds(play.committed()) == ["OpenEvaluation", "CloseEvaluation"]
 
 

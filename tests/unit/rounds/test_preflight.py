@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 from unit.rounds.play import Play, job, of, only
 
@@ -55,7 +56,7 @@ def test_once_a_round_has_opened_there_is_no_preflight_even_after_a_restart() ->
 async def test_a_silo_that_vanishes_in_its_preflight_is_waited_for_only_briefly(monkeypatch) -> None:
     monkeypatch.setattr(preflights, "GRACE_SECONDS", 0.0)
     told: asyncio.Queue[ev.Event] = asyncio.Queue()
-    followed = preflights.Preflights(lambda: True, told.put_nowait)
+    followed = preflights.Preflights(Mock(timeout=100.0, patience=0.0), told.put_nowait)
     for session, silo in enumerate(("back", "gone")):
         followed.welcomed(silo, session)
         followed.left(silo, session)

@@ -192,7 +192,7 @@ def test_a_sum_that_cannot_be_repeated_alike_is_not_repeated(change: str, tmp_pa
     class Changing(Watched):
         def sealed(self, name: str, task: pb.Task, result):
             if change == "uncounted steps" and name == "a" and task.phase == pb.TRAIN:
-                self.works[name].stopping = task.attempt == 1
+                self.works[name].work.was_stopped = task.attempt == 1
                 result = replace(result, steps_done=0, steps_planned=0)
             return super().sealed(name, task, result)
 

@@ -28,13 +28,15 @@ def test_every_number_that_may_change_reaches_the_engine() -> None:
     play.join("s0", "s1", "s2")
     assert play.phase == "Gathering"
     values = {"total": 7, "updates": 3, "quorum": 3, "activeDeadlineSeconds": 50}
+    values |= {"timeoutSeconds": 70, "graceSeconds": 2.5, "gatherSeconds": 5, "evaluationTimeoutSeconds": 9}
     assert values.keys() == TERM_BOUNDS.keys()
     control_of(play, lines).set_terms(values)
     assert play.phase == "Training"
     assert play.engine.view(play.now).total == 7
+    assert (play.done[-2].seconds_left, play.done[-2].grace_seconds) == (70, 2.5)
     assert [action.reason for action in play.wait(50) if isinstance(action, do.Finish)] == ["DeadlineExceeded"]
     edited = [json.loads(line)["what"] for line in lines.getvalue().splitlines()]
-    assert edited == ["total", "silos", "activeDeadlineSeconds"]
+    assert sorted(edited) == sorted({"silos", *values} - {"updates", "quorum"})
 
 
 def test_a_quorum_below_the_privacy_threshold_is_refused_with_the_whole_request() -> None:

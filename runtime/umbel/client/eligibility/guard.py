@@ -45,7 +45,7 @@ class EligibilityGuard:
             reason = await self._until_ineligible(performing)
             if reason is None:
                 return performing.result()
-            running.stop()
+            running.work.stop()
             keeps = self._partial and running.task.phase == pb.TRAIN and running.task.accepts_partial
             what = "what is done is sent" if keeps else "the task is declined"
             log.warning("round %d: this silo is not eligible any more: %s; %s", running.task.round, reason, what)

@@ -14,7 +14,7 @@ from umbel.client.ending import final_round
 from umbel.client.files import remove_unfinished
 from umbel.client.notices import Notices
 from umbel.client.ranks.leader import Leader
-from umbel.client.running_task import Reply, RunningTask
+from umbel.client.running_task import Reply, RunningTask, Work
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, DiskFault, Process
 from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
@@ -28,8 +28,7 @@ from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
 
-OVERRUN = 0.5  # the part of a task's time by which a call may pass its deadline
-SHORTEST_TASK = 10.0  # seconds; a shorter task is given the patience for one of this length
+MIN_OVERRUN_SECONDS = 5.0  # a call may pass its deadline by a round's timeout, and at least by this
 
 
 class UserCode:
@@ -51,7 +50,7 @@ class UserCode:
         self.buffer_values = False
         self.sends_columns = False
         self.hides_names = False
-        self._overrun = OVERRUN
+        self._overrun = 1.0  # in timeouts of a round
         self._watching: asyncio.Task[None] | None = None
         self.notices = Notices(state)
         self._process = process
@@ -118,9 +117,10 @@ class UserCode:
         often."""
         self._calls += 1
         call = self._calls
-        running.listen(lambda: self._process.drop(call) if running.dropped else self._process.stop(call))
+        work = running.work
+        work.listen(lambda: self._process.drop(call) if work.dropped else self._process.stop(call))
         request = messages.task_request(running.task, buffer_values=self.buffer_values)
-        request = replace(request, steps=running.steps or 0)
+        request = replace(request, steps=work.steps or 0)
         stores_later = self.transfer.length > FRAME_BYTES  # a shorter upload would only wait for it
         message = {"ask": "perform", "call": call, "assignment": request.to_message(), "stores_later": stores_later}
         try:
@@ -136,7 +136,7 @@ class UserCode:
             self.receipt = reply.receipt
             reply.buffer_values = request.buffer_values
             if stores_later and reply.receipt:
-                running.storing = asyncio.ensure_future(self._store(running))
+                work.storing = asyncio.ensure_future(self._store(running))
         if self.sends_columns and not isinstance(reply, pb.Decline) and not isinstance(result, DeclinedReply):
             reply.columns.extend(ranks(result.columns) if self.hides_names else result.columns)
         return reply
@@ -182,13 +182,15 @@ class UserCode:
         """The current call has to return soon."""
         self._process.stop(self._calls)
 
+    def hung_at(self, work: Work) -> float:
+        """Returns the time from which a call that has not returned counts as hung."""
+        return work.due_at + self._overrun * max(work.round_seconds, MIN_OVERRUN_SECONDS)
+
     async def _end_if_hung(self, running: RunningTask) -> None:
         """Ends a call that goes on long after its deadline. The next one gets twice as long, since code that only
         starts slowly would otherwise never get past its start."""
         try:
-            async with asyncio.timeout_at(
-                running.deadline + self._overrun * max(running.task.seconds_left, SHORTEST_TASK)
-            ):
+            async with asyncio.timeout_at(self.hung_at(running.work)):
                 await self._process.idle()
         except TimeoutError:
             text = "the client's code did not return after its deadline; the next task gets a new process"

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.job import Spec
+from umbel.manifest.fields.rounds import GATHER_SECONDS
+from umbel.manifest.resolve import gather_seconds
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.view import View
@@ -62,12 +64,14 @@ class QuestionEngine:
         self.silos = frozenset(silo.name for silo in spec.silos)
         self.saved = saved
         self.masked = masked  # a sum of answers has to be unmasked
-        self.timeout = spec.rounds.timeout_seconds
+        self.timeout: float = spec.rounds.timeout_seconds
+        self._granted: float = self.timeout  # that of the open question or computation
         self.question: OpenQuestion | None = None
         self.progress = ""
         self._members = self.silos if listed else None
         self._connected: set[str] = set()
         self._rounds = spec.rounds
+        self._gather: float = gather_seconds(spec)
         self._most_seconds: float = spec.active_deadline_seconds
         self._suspended = spec.suspend
         self._now = now
@@ -90,6 +94,9 @@ class QuestionEngine:
                 self._connected &= self._members
             case ev.TermsChanged():
                 self._most_seconds = event.values.get("activeDeadlineSeconds", self._most_seconds)
+                gather = event.values.get("gatherSeconds", self._gather)
+                self._gather = GATHER_SECONDS if gather == ev.UNSET else gather
+                self._set_timeout(event.values.get("timeoutSeconds", self.timeout))
             case ev.Suspended():
                 self._suspended = True
                 self._abandon()
@@ -99,6 +106,13 @@ class QuestionEngine:
                 self._waiting_since = now
             case ev.CannotContinue():
                 self.end("Failed", event.reason, event.message)
+
+    def _set_timeout(self, seconds: float) -> None:
+        """A longer timeout extends the open question or computation. A shorter one applies from the next."""
+        if self.question is not None and self.question.deadline is not None and seconds > self._granted:
+            self.question.deadline += seconds - self._granted
+        self._granted = max(self._granted, seconds)
+        self.timeout = seconds
 
     def joined(self, silo: str) -> None:
         self._connected.add(silo)
@@ -117,6 +131,7 @@ class QuestionEngine:
         """Notes that the program is alive, and has no open question."""
         self.question = None
         self._computing_since = now
+        self._granted = self.timeout
 
     def awaits(self, silo: str, number: int, attempt: int) -> bool:
         question = self.question
@@ -169,7 +184,8 @@ class QuestionEngine:
         self._check_deadlines(now)
         question = self.question
         if question is not None and question.deadline is None and self._connected == self.silos:
-            question.deadline = now + self._rounds.timeout_seconds
+            self._granted = self.timeout
+            question.deadline = now + self.timeout
         if question is None or question.deadline is None:
             return ()
         due = (self._connected & question.answers.missing) - question.told
@@ -183,11 +199,11 @@ class QuestionEngine:
 
     def _check_deadlines(self, now: float) -> None:
         question = self.question
-        timeout = f"spec.rounds.timeoutSeconds ({self._rounds.timeout_seconds})"
+        timeout = f"spec.rounds.timeoutSeconds ({self._granted:.0f})"
         if self.saved.active >= self._most_seconds:
             message = f"the job was active for spec.activeDeadlineSeconds ({self._most_seconds:.0f})"
             self.end("Failed", reasons.DEADLINE_EXCEEDED, message)
-        elif question is None and now >= self._computing_since + self._rounds.timeout_seconds:
+        elif question is None and now >= self._computing_since + self._granted:
             message = f"the program neither asked nor ended within {timeout}; look for an endless loop, or raise it"
             self.end("Failed", reasons.PROGRAM_FAILED, message)
         elif question is not None and question.deadline is not None and now >= question.deadline:
@@ -220,6 +236,7 @@ class QuestionEngine:
             seconds_left=None if deadline is None else max(0.0, deadline - now),
             reason=reason,
             message=message,
+            timeout=self.timeout,
         )
 
     def _describe(self, now: float) -> tuple[str, str, str]:
@@ -231,6 +248,6 @@ class QuestionEngine:
             return "Gathering", reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
         if self._connected == self.silos or (self.question is not None and self.question.deadline is not None):
             return "Training", reasons.PROGRAM_RUNNING, self.progress[:MAX_MESSAGE]
-        gathering = now < self._waiting_since + self._rounds.gather_seconds
+        gathering = now < self._waiting_since + self._gather
         message = f"{len(self._connected)} of {len(self.silos)} silos are connected; a sum needs all of them"
         return "Gathering", reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED, message

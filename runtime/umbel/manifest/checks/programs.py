@@ -17,7 +17,7 @@ from umbel.manifest.checks.protection import NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.job import Spec
-from umbel.manifest.fields.rounds import LOSS, Evaluation, Privacy, Rounds
+from umbel.manifest.fields.rounds import EVALUATION_SECONDS, LOSS, Evaluation, Privacy, Rounds
 
 PROGRAM = Setting(
     "analysis or spec.app.program",
@@ -67,7 +67,7 @@ _OF_TRAINING = {
     "rounds.overSelection": _given("rounds.overSelection"),
     "rounds.stopWhen.metric": _given("rounds.stopWhen.metric"),
     "evaluation.everyRounds": _not("evaluation.everyRounds", Evaluation().every_rounds),
-    "evaluation.timeoutSeconds": _not("evaluation.timeoutSeconds", Evaluation().timeout_seconds),
+    "evaluation.timeoutSeconds": _not("evaluation.timeoutSeconds", EVALUATION_SECONDS),
     "metrics": Setting(
         "a metric",
         lambda spec: any(metric.name != LOSS for metric in spec.metrics),

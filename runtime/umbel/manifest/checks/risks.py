@@ -43,7 +43,7 @@ def risks(job: FederatedJob) -> list[Risk]:
         return [risk for find in (_app, _model, _privacy) for risk in find(job.spec)]
     finders = (
         *(_app, _model, _strategy, _trim, _compression, _keep, _quorum, _partial_work),
-        *(_needs_evaluation, _no_evaluation, _plateau, _privacy, _member_noise, _deadline),
+        *(_needs_evaluation, _no_evaluation, _plateau, _privacy, _member_noise),
     )
     return [risk for find in finders for risk in find(job.spec)]
 
@@ -224,13 +224,3 @@ def _member_noise(spec: Spec) -> Iterator[Risk]:
             fault = f"Member with {updates} updates a round: noise that hides a whole member leaves little of the model"
             remedy = "the server also sees each update without noise; for silos use Example"
             yield Risk("spec.privacy.differentialPrivacy.unit", f"{fault}, and {remedy}")
-
-
-def _deadline(spec: Spec) -> Iterator[Risk]:
-    rounds = spec.rounds
-    evaluation = spec.evaluation
-    evaluations = rounds.total // evaluation.every_rounds if evaluation.every_rounds else 0
-    slowest = rounds.total * (rounds.gather_seconds + rounds.timeout_seconds) + evaluations * evaluation.timeout_seconds
-    if slowest > spec.active_deadline_seconds:
-        message = f"{spec.active_deadline_seconds} may end the job early, because its rounds can take {slowest} s"
-        yield Risk("spec.activeDeadlineSeconds", message)

@@ -17,6 +17,8 @@ DAY = 86_400
 
 Range = tuple[float, float]
 MetricName = Annotated[str, Field(strict=True, max_length=63, pattern=METRIC)]
+GATHER_SECONDS = 60  # with EVALUATION_SECONDS: the defaults for short rounds and for pools
+EVALUATION_SECONDS = 120
 FINAL_MODEL_ROUNDS = 4  # timeouts of a round, to download the final model: it is up to four times an encoded one
 
 
@@ -72,14 +74,19 @@ class Rounds(Part):
         "least privacy.minCohort.",
     )
     timeout_seconds: Integer = Field(
-        default=600, ge=1, le=7 * DAY, description="Time from the opening of a round to its deadline."
+        default=600,
+        ge=1,
+        le=7 * DAY,
+        description="Time from the opening of a round to its deadline. An absent silo is waited for a tenth of it. "
+        "Raising it extends the open round; lowering it applies from the next one.",
     )
-    gather_seconds: Integer = Field(
-        default=60,
+    gather_seconds: Integer | None = Field(
+        default=None,
         ge=0,
         le=DAY,
         description="How long a round waits for `updates` members to be available. After that it opens as soon "
-        "as it has the quorum.",
+        "as it has the quorum. Default: timeout/10, at least 60; 60 in a pool. Unless it is set, a silo that "
+        "is loading its data gets a whole timeout.",
     )
     grace_seconds: Real | None = Field(
         default=None,
@@ -118,8 +125,12 @@ class Evaluation(Part):
     every_rounds: Integer = Field(
         default=1, ge=0, le=100_000, description="Number of rounds from one evaluation to the next; 0: never evaluate."
     )
-    timeout_seconds: Integer = Field(
-        default=120, ge=1, le=7 * DAY, description="Time from the opening of an evaluation to its deadline."
+    timeout_seconds: Integer | None = Field(
+        default=None,
+        ge=1,
+        le=7 * DAY,
+        description="Time from the opening of an evaluation to its deadline. Default: rounds.timeoutSeconds, at "
+        "least 120; 120 in a pool.",
     )
 
 

@@ -1,12 +1,16 @@
 """Keeps the list of a job's members and their sessions, and says how long a missing member is waited for.
 
-A stream that breaks is usually back within seconds. A silo therefore counts as gone only `GONE_AFTER` seconds after
-its session has ended. There is one exception: a silo whose client waits in a queue, such as Slurm's, counts as gone at
-once, and no round waits for it until it has left the queue.
+A link that breaks is usually back soon, and the silo trains on meanwhile. So a silo counts as gone only one *patience*
+after its session has ended: a tenth of the round's timeout, and at least `GONE_AFTER`. The patience counts from the
+start of the absence, so a dead silo delays the job once, and not in every round.
+
+There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
+client has given up gets only the minimum. And one that is connected but still loads its data gets a round's timeout.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -29,6 +33,14 @@ class ConnectedMember:
     eligible: bool = True
 
 
+@dataclass(slots=True)
+class LoadingMember:
+    """A silo that has connected and not joined yet. ``left_at``: when it lost its connection, if it has none now."""
+
+    since: float
+    left_at: float = math.inf
+
+
 class Membership:
     """The members of a job, with their sessions.
 
@@ -42,6 +54,9 @@ class Membership:
     test_silos: frozenset[str] = frozenset()
     outside_quorum: frozenset[str] = frozenset()
     sampled = False  # whether each evaluation is done by a new random sample of the members
+    patient = True  # whether an absent member is expected back with its work; devices and virtual clients are not
+    timeout = 0.0  # with ``patience``: those of `RoundSettings`
+    patience = 0.0
 
     def __init__(self, members: frozenset[str] | None, now: float) -> None:
         self.members = members
@@ -49,6 +64,8 @@ class Membership:
         self._newest: dict[str, int] = {}  # also of silos that have left, so that no older session can take over
         self._absent_since: dict[str, float] = dict.fromkeys(members or (), now)
         self._queued: frozenset[str] = frozenset()
+        self._loading: dict[str, LoadingMember] = {}
+        self._gave_up: set[str] = set()
 
     # ---- what happens to members
 
@@ -61,7 +78,19 @@ class Membership:
         self._newest[silo] = session
         self._absent_since.pop(silo, None)
         self._queued -= {silo}  # the report that it is queued is older than this session
+        self._loading.pop(silo, None)
+        self._gave_up.discard(silo)
         return old.number if old and old.number != session else None
+
+    def begin_loading(self, silo: str, now: float) -> None:
+        """The time counts from the first try, so that a client that crashes while it loads is waited for only once."""
+        if self.patient and silo not in self._gave_up:
+            self._loading.setdefault(silo, LoadingMember(now)).left_at = math.inf
+
+    def give_up(self, silo: str) -> None:
+        if self.patient:
+            self._gave_up.add(silo)
+            self._loading.pop(silo, None)
 
     def declare(self, silo: str, session: int, examples: int) -> None:
         """Set the number of a silo's examples. The silo is eligible again."""
@@ -78,6 +107,8 @@ class Membership:
         if self._is_current(silo, session):
             del self.sessions[silo]
             self._absent_since[silo] = now
+        elif silo in self._loading:
+            self._loading[silo].left_at = now
 
     def set_queued(self, silos: frozenset[str], now: float) -> None:
         """Note which silos are queued. Connected silos are not, and one that has left the queue is absent from now."""
@@ -183,29 +214,61 @@ class Membership:
 
     # ---- how long they are waited for
 
+    def may_return(self, silo: str) -> bool:
+        """Whether a round that cannot do without this absent member should wait for it until the deadline."""
+        return self.patient and silo not in self._queued and silo not in self._gave_up
+
+    def just_left(self, now: float) -> set[str]:
+        """Returns the members that have had a session, are absent now, and do not count as gone yet."""
+        if not self.patient:
+            return set()
+        absent = {silo for silo in self._absent_since if silo in self._newest and self.is_member(silo)}
+        return {silo for silo in absent if self.may_return(silo) and now < self._gone_at(silo)}
+
+    def _gone_at(self, silo: str) -> float:
+        patience = max(GONE_AFTER, self.patience if self.may_return(silo) else 0.0)
+        return max(self._absent_since.get(silo, -math.inf) + patience, self._loading_ends_at(silo))
+
+    def _loading_ends_at(self, silo: str) -> float:
+        loading = self._loading.get(silo)
+        if loading is None:
+            return -math.inf
+        return min(loading.since + self.timeout, loading.left_at + max(GONE_AFTER, self.patience))
+
     def all_gone_at(self, silos: Iterable[str]) -> float | None:
         """Returns the time at which all ``silos`` count as gone, which may be past; None while one is connected."""
         latest = float("-inf")
         for silo in silos:
             if silo in self.sessions:
                 return None
-            if silo in self._queued:
-                continue
-            latest = max(latest, self._absent_since.get(silo, latest) + GONE_AFTER)
+            if silo not in self._queued:
+                latest = max(latest, self._gone_at(silo))
         return latest
 
     def restart_waiting(self, now: float) -> None:
         """Count every absence from now, because the time of a suspension is no absence."""
         self._absent_since = dict.fromkeys(self._absent_since, now)
+        for loading in self._loading.values():
+            loading.since = now
 
-    def wait_ends_at(self, since: float, patience: float) -> float:
+    def wait_ends_at(self, since: float, patience: float, for_failed: float = math.inf) -> float:
         """Returns when each missing member has been waited for ``patience`` seconds, at most that long after ``since``.
 
-        Absence before ``since`` counts too. A dead silo therefore delays one round and not every round.
+        Absence before ``since`` counts too. A dead silo therefore delays one round and not every round. One whose
+        client has given up gets at most ``for_failed``.
         """
-        missing = (self.members or frozenset()) - self.sessions.keys() - self._queued
-        latest = max((self._absent_since.get(silo, since) for silo in missing), default=float("-inf"))
-        return min(since, latest) + patience
+        ends_at = -math.inf
+        for silo in self._missing():
+            wait = min(patience, for_failed) if silo in self._gave_up else patience
+            ends_at = max(ends_at, min(since, self._absent_since.get(silo, since)) + wait)
+        return ends_at
+
+    def all_loaded_at(self) -> float:
+        """Returns when the members that load their data are no longer waited for."""
+        return max(map(self._loading_ends_at, self._missing()), default=-math.inf)
+
+    def _missing(self) -> frozenset[str]:
+        return (self.members or frozenset()) - self.sessions.keys() - self._queued
 
     # ---- a simulation's checkpoint
 

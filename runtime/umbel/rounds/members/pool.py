@@ -9,6 +9,7 @@ Nothing is kept about a device once it has left, except until the next round ope
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
@@ -73,6 +74,7 @@ class PoolMembership(Membership):
     """
 
     sampled = True
+    patient = False
 
     def __init__(self, name: str, *, updates: int, waiting: int, rest: float, seed: int, now: float) -> None:
         super().__init__(frozenset(), now)
@@ -211,7 +213,7 @@ class PoolMembership(Membership):
     def expected_evaluators(self) -> int:
         return self._updates
 
-    def wait_ends_at(self, since: float, patience: float) -> float:
+    def wait_ends_at(self, since: float, patience: float, for_failed: float = math.inf) -> float:
         return since + patience
 
 

@@ -7,6 +7,7 @@ numbers below the size of the population.
 from __future__ import annotations
 
 import itertools
+import math
 import random
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -29,6 +30,8 @@ class Population(Membership):
     evaluates, as a real one could not join. ``listed``: the clients are the silos of the manifest, and are selected
     exactly as a server selects them.
     """
+
+    patient = False
 
     def __init__(
         self,
@@ -111,7 +114,7 @@ class Population(Membership):
     def expected_evaluators(self) -> int:
         return len(self._evaluators) - len(self.test_silos.intersection(self._evaluators) if self.test_silos else ())
 
-    def wait_ends_at(self, since: float, patience: float) -> float:
+    def wait_ends_at(self, since: float, patience: float, for_failed: float = math.inf) -> float:
         """Returns ``since``, because clients that are missing now may be so for hours."""
         return since
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from umbel.common.failure import describe_end
 from umbel.errors import CliError
 from umbel.job import FederatedJob
+from umbel.manifest.resolve import gather_seconds
 from umbel.report.units import in_bytes, in_percent, in_seconds
 from umbel.runner.planning.transfer_time import transfer_times
 from umbel.server.initial_model import InitialModelError, initial_model, training_of
@@ -111,12 +112,13 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     else:
         yield from _traffic(job, size, needs.transfers, link)
     yield "  time: the training time is not known beforehand, but it is limited:"
-    yield f"    opening: at once if {updates} silos are connected, otherwise up to {in_seconds(rounds.gather_seconds)}"
+    gather = in_seconds(gather_seconds(job.spec))
+    yield f"    opening: at once if {updates} silos are connected, otherwise up to {gather}"
     grace = in_seconds(rounds.grace_seconds or 0)
     yield f"    training: at most {in_seconds(rounds.timeout_seconds)}; silos are told {grace} before the end"
     if evaluation.every_rounds:
         every = "every round" if evaluation.every_rounds == 1 else f"every {evaluation.every_rounds} rounds"
-        yield f"    evaluation {every}: at most {in_seconds(evaluation.timeout_seconds)}"
+        yield f"    evaluation {every}: at most {in_seconds(evaluation.timeout_seconds or 0)}"
     yield f"  the whole job: {rounds.total} rounds, at most {in_seconds(job.spec.active_deadline_seconds)}"
     if needs is not None:
         yield from _resources(job, needs, link or SLOW_LINK, ranks or most_ranks(job))

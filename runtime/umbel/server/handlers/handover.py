@@ -1,7 +1,7 @@
 """Decides how long the server of a job that has ended waits for its members to store the final model.
 
-It waits for those that are connected, and for those that left a moment ago, since they may be reconnecting. After
-`ASK_SECONDS` it waits only for members that have begun their download. Does no IO.
+It waits for those that are connected, and for those that left less than the job's patience ago, since they may be
+reconnecting. After that and `ASK_SECONDS` it waits only for members that have begun their download. Does no IO.
 """
 
 from __future__ import annotations
@@ -14,19 +14,24 @@ from collections.abc import Callable, Iterable
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS
 
 ASK_SECONDS = 60.0  # from the end of the job, for a member to ask for the final model
-RETURN_SECONDS = 30.0  # from the loss of a session; this is a client's longest pause between two tries
+RETURN_SECONDS = 30.0  # at least, from the loss of a session; this is a client's longest pause between two tries
 RESUME_SECONDS = 60.0  # the same for a member whose download has begun
 
 
-def longest_seconds(round_seconds: float) -> float:
+def longest_seconds(round_seconds: float, patience: float = 0.0) -> float:
     """Returns how long a server waits at most, if a round may take ``round_seconds``."""
-    return ASK_SECONDS + FINAL_MODEL_ROUNDS * round_seconds
+    return _asking_seconds(patience) + FINAL_MODEL_ROUNDS * round_seconds
+
+
+def _asking_seconds(patience: float) -> float:
+    return max(ASK_SECONDS, patience + RETURN_SECONDS)
 
 
 class Handover:
-    """The record of which members still have to store the final model."""
+    """The record of which members still have to store the final model. ``patience``: the job's."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.patience = 0.0
         self._clock = clock
         self._ended = math.inf
         self._has_model = False
@@ -34,6 +39,7 @@ class Handover:
         self._left: dict[str, float] = {}  # when each absent member lost its last session
         self._downloading: set[str] = set()
         self._served: set[str] = set()
+        self._gave_up: set[str] = set()
 
     def expect(self, silos: Iterable[str]) -> None:
         """Notes silos whose sessions were lost with an earlier process of this server."""
@@ -42,6 +48,11 @@ class Handover:
     def connected(self, member: str) -> None:
         self._sessions[member] += 1
         self._left.pop(member, None)
+        self._gave_up.discard(member)
+
+    def gave_up(self, member: str) -> None:
+        if member in self._left or member in self._sessions:
+            self._gave_up.add(member)
 
     def disconnected(self, member: str, *, told: bool, refused: bool) -> None:
         """``told``: the session had Finished. ``refused``: the server has sent the member away."""
@@ -77,10 +88,12 @@ class Handover:
         return any(silo not in self._served and self._is_near(silo) and is_member(silo) for silo in awaited)
 
     def _is_early(self) -> bool:
-        return self._clock() < self._ended + ASK_SECONDS
+        return self._clock() < self._ended + _asking_seconds(self.patience)
 
     def _is_near(self, member: str) -> bool:
         if member in self._sessions:
             return True
         patience = RESUME_SECONDS if member in self._downloading else RETURN_SECONDS
+        if member not in self._gave_up:
+            patience = max(patience, self.patience)
         return self._has_model and self._clock() < self._left.get(member, -math.inf) + patience

@@ -72,6 +72,9 @@ class MemberSession(ABC):
     def _leave(self, channel: Channel) -> None:
         """Notes that the session has ended."""
 
+    def _seconds_to_declare(self) -> float:
+        return max(DECLARE_SECONDS, self._job.spec.rounds.timeout_seconds)
+
     def _gave_up(self, failure: Failure) -> None:
         self._sessions.silos.gave_up(self._silo, failure)
 
@@ -137,8 +140,7 @@ class MemberSession(ABC):
     async def _listen(self, channel: Channel, inbound: AsyncIterator[pb.ClientMessage]) -> None:
         """Handles the client's messages. When it leaves or breaks the protocol, the session ends."""
         try:
-            patience = max(DECLARE_SECONDS, self._job.spec.rounds.timeout_seconds)
-            message = await _next(inbound, patience, skip="heartbeat")
+            message = await _next(inbound, self._seconds_to_declare(), skip="heartbeat")
             if message is None:
                 return
             refusal = self._join(channel, message.declare) if message.HasField("declare") else "PROTOCOL_ERROR"

@@ -8,18 +8,37 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Protocol
 
 from umbel.rounds import events as ev
 
-LONGEST_SECONDS = 900.0  # after which a silo that still tries the code counts as absent
-GRACE_SECONDS = 30.0  # for a silo whose session has ended during its preflight, to come back or to say why
+TRIAL_SECONDS = 900.0  # for the calls of a preflight, which the client ends after minutes whatever the job's timeouts
+GRACE_SECONDS = 30.0  # at least, for a silo whose session has ended during its preflight, to come back or to say why
+
+
+def longest_seconds(timeout: float) -> float:
+    """Returns how long a preflight may take. The silo loads its data twice, and has a round's timeout for each time."""
+    return TRIAL_SECONDS + 2 * timeout
+
+
+class PreflightEngine(Protocol):
+    """The part of the round engine that preflights need."""
+
+    @property
+    def timeout(self) -> float: ...
+
+    @property
+    def patience(self) -> float: ...
+
+    def preflight_is_due(self) -> bool: ...
 
 
 class Preflights:
     """The preflights of one job. ``due``: whether the job has them, and its first round is still to open."""
 
-    def __init__(self, due: Callable[[], bool], feed: Callable[[ev.Event], None]) -> None:
-        self.due = due
+    def __init__(self, engine: PreflightEngine, feed: Callable[[ev.Event], None]) -> None:
+        self.due = engine.preflight_is_due
+        self._engine = engine
         self._feed = feed
         self._running: dict[str, int] = {}  # with the silo's newest session
         self._failed: dict[str, str] = {}
@@ -28,7 +47,7 @@ class Preflights:
     def welcomed(self, silo: str, session: int) -> None:
         if self.due():
             self._running[silo] = session
-            asyncio.get_running_loop().call_later(LONGEST_SECONDS, self._forget, silo, session)
+            asyncio.get_running_loop().call_later(longest_seconds(self._engine.timeout), self._forget, silo, session)
             self._tell()
 
     def passed(self, silo: str) -> None:
@@ -55,7 +74,8 @@ class Preflights:
             del self._undebited[silo]
             self._tell()
         if self._running.get(silo) == session:
-            asyncio.get_running_loop().call_later(GRACE_SECONDS, self._forget, silo, session)
+            grace = max(GRACE_SECONDS, self._engine.patience)
+            asyncio.get_running_loop().call_later(grace, self._forget, silo, session)
 
     def _forget(self, silo: str, session: int) -> None:
         if self._running.get(silo) == session:

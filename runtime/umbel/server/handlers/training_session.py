@@ -19,8 +19,9 @@ from umbel.sdk.data_names import COLUMNS
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
+from umbel.server.handlers import preflights
 from umbel.server.handlers.join_limit import JoinLimit
-from umbel.server.handlers.member_session import MemberSession
+from umbel.server.handlers.member_session import DECLARE_SECONDS, MemberSession
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.telemetry.traffic import Traffic
@@ -116,11 +117,19 @@ class TrainingSession(MemberSession):
     def _open(self) -> Channel:
         channel = self._sessions.open(self._silo, model_codec=self._driver.model.agree(self._features))
         self._driver.preflights.welcomed(self._silo, channel.number)
+        if self._job.spec.pool is None:
+            self._driver.feed(ev.Loading(self._silo))
         return channel
+
+    def _seconds_to_declare(self) -> float:
+        timeout = self._driver.engine.timeout
+        return preflights.longest_seconds(timeout) if self._driver.preflights.due() else max(DECLARE_SECONDS, timeout)
 
     def _gave_up(self, failure: Failure) -> None:
         super()._gave_up(failure)
         self._driver.preflights.gave_up(self._silo, failure.reason)
+        self._sessions.handover.gave_up(self._silo)
+        self._driver.feed(ev.GaveUp(self._silo))
 
     def _leave(self, channel: Channel) -> None:
         self._driver.feed(ev.Left(self._silo, channel.number))

@@ -237,7 +237,7 @@ class Publication:
 
 def _evaluation_seconds(job: FederatedJob) -> float:
     evaluation = job.spec.evaluation
-    return evaluation.timeout_seconds if evaluation.every_rounds else 0.0
+    return (evaluation.timeout_seconds or 0) if evaluation.every_rounds else 0.0
 
 
 def _privacy(job: FederatedJob) -> dict[str, Any]:

@@ -1,0 +1,42 @@
+"""What outages and restarts cost a job of weeks, on the real coordinator with a virtual clock.
+
+    python benchmarks/weeks.py [--seeds 10] [--masks]
+
+Eight hospitals train for 80 rounds with a timeout of four hours. One needs three hours a round, and the others 15 to 30
+minutes. Each link drops for 6 minutes every 25 hours and for 2.5 hours once a month, and the server restarts every six
+days. The hospitals decide by the client's own function whether to keep their work.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from pathlib import Path
+from statistics import mean
+
+sys.path.append(str(Path(__file__).parents[1] / "tests"))
+
+from unit.faults.weeks import Losses, Study, Weeks
+
+
+def play(study: Study, seed: int, *, masks: bool) -> Losses:
+    with tempfile.TemporaryDirectory() as folder:
+        return Weeks(study, seed, Path(folder) if masks else None).play()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seeds", type=int, default=10, help="how many jobs to average over")
+    parser.add_argument("--masks", action="store_true", help="with secure aggregation")
+    options = parser.parse_args()
+    print("| clients | hours of training thrown away | missing updates | rounds without the largest silo | days |")
+    print("|---|---|---|---|---|")
+    for title, study in (("that train again", Study(keeps_work=False)), ("that keep their work", Study())):
+        jobs = [play(study, seed, masks=options.masks) for seed in range(options.seeds)]
+        columns = ("hours_thrown_away", "missing_updates", "rounds_without_largest", "days")
+        print("|", title, *(f"| {mean(getattr(job, column) for job in jobs):.1f}" for column in columns), "|")
+
+
+if __name__ == "__main__":
+    main()

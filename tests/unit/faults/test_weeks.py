@@ -1,0 +1,105 @@
+"""Jobs with rounds of hours, on the virtual clock: what outages and restarts cost, with and without masks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pytest
+from unit.faults.weeks import HOUR, LARGEST, MINUTE, Study, Weeks
+
+from umbel.client import reuse
+
+CALM = Study(silos=5, rounds=3, outages=(), between_restarts=None)
+PATIENCE = CALM.timeout / 10
+
+
+@pytest.fixture(params=["plain", "masked"])
+def weeks(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory):
+    """Makes a world, with masks or without."""
+
+    def make(study: Study = CALM, seed: int = 0) -> Weeks:
+        return Weeks(study, seed, tmp_path_factory.mktemp("silos") if request.param == "masked" else None)
+
+    return make
+
+
+def cut(world: Weeks, silo: str, *, at: float, seconds: float) -> None:
+    world.later(at, partial(world.hospitals[silo].cut_link, seconds))
+
+
+def assert_nothing_is_lost(world: Weeks, undisturbed: Weeks) -> None:
+    losses = world.play()
+    assert (losses.hours_thrown_away, losses.missing_updates) == (0, 0)
+    assert losses.model == undisturbed.play().model
+
+
+@pytest.mark.parametrize("at", [10.0 + HOUR, 2.9 * HOUR, 3 * HOUR + 50, 3 * HOUR + 100])
+@pytest.mark.parametrize("silo", [LARGEST, "s1"])
+def test_an_outage_within_the_patience_costs_nothing(weeks, silo: str, at: float) -> None:
+    world = weeks()
+    cut(world, silo, at=at, seconds=PATIENCE - MINUTE)
+    assert_nothing_is_lost(world, weeks())
+
+
+@pytest.mark.parametrize("at", [10 * MINUTE, 2 * HOUR, 3 * HOUR + 50])
+def test_a_restart_of_the_server_costs_nothing(weeks, at: float) -> None:
+    world = weeks()
+    world.later(at, world.restart_server)
+    assert_nothing_is_lost(world, weeks())
+
+
+def test_an_outage_of_many_hours_costs_nothing_if_the_quorum_needs_the_silo(weeks) -> None:
+    study = replace(CALM, quorum=5)
+    world = weeks(study)
+    cut(world, LARGEST, at=HOUR, seconds=9 * HOUR)
+    assert_nothing_is_lost(world, weeks(study))
+
+
+def test_a_silo_that_the_quorum_needs_finishes_in_the_next_attempt(weeks) -> None:
+    study = replace(CALM, quorum=5)
+    assert_nothing_is_lost(weeks(replace(study, largest_trains=1.25 * study.timeout)), weeks(study))
+
+
+def test_a_dead_silo_delays_the_job_by_one_patience_once(weeks) -> None:
+    study = replace(CALM, rounds=6, largest_trains=20 * MINUTE, others_train=(20 * MINUTE, 20 * MINUTE))
+    world = weeks(study)
+    cut(world, "s1", at=19 * MINUTE, seconds=1e9)
+    losses = world.play()
+    delay = 24 * HOUR * (losses.days - weeks(study).play().days)
+    assert PATIENCE - 3 * MINUTE < delay <= PATIENCE
+    assert losses.missing_updates == 6
+
+
+def test_clients_that_train_again_lose_the_open_round(weeks) -> None:
+    """This shows that the count notices lost work: after two hours, all five silos have trained."""
+    world = weeks(replace(CALM, keeps_work=False))
+    world.later(2 * HOUR, world.restart_server)
+    assert 2 + 4 * 0.25 <= world.play().hours_thrown_away <= 2.1 + 4 * 0.5
+
+
+def test_an_update_that_is_sent_again_gets_new_masks(tmp_path: Path) -> None:
+    world = Weeks(replace(CALM, rounds=1), 0, tmp_path)
+    world.later(2 * HOUR, world.restart_server)
+    world.play()
+    hospital = world.hospitals["s1"]
+    first, second = hospital.masked_bytes
+    assert len(hospital.trainings) == 1
+    assert (np.frombuffer(first, np.uint64) != np.frombuffer(second, np.uint64)).all()
+
+
+def test_reuse_for_another_round_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reuse, "can_reuse", lambda work, task: task.phase != work.task.phase or task.round > 1)
+    with pytest.raises(AssertionError, match="another round"):
+        Weeks(CALM, 0).play()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_frequent_outages_of_hours_keep_the_promises(weeks, seed: int) -> None:
+    """The witness checks each round. Short outages alone must cost no update."""
+    outages = ((3 * HOUR, 6 * MINUTE), (20 * HOUR, 2.5 * HOUR))
+    rough = Study(silos=5, rounds=6, quorum=3, outages=outages, between_restarts=8 * HOUR)
+    assert weeks(rough, seed).play().rounds_without_largest < 6
+    assert weeks(replace(rough, outages=outages[:1]), seed).play().missing_updates == 0
