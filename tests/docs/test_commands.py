@@ -58,6 +58,12 @@ def as_promised(said: str) -> None:
     lines = shown.text.splitlines()
     for line, printed in zip(lines, said.splitlines()[-len(lines) :], strict=True):
         assert line.split()[0] == printed.split()[0]
+    (in_readme,) = [block for block in blocks("text") if block.page == ROOT / "README.md"]
+    assert {_form(line) for line in in_readme.text.splitlines() if line != "…"} <= set(map(_form, said.splitlines()))
+
+
+def _form(line: str) -> str:
+    return re.sub(r"[\d.]+", "N", line)
 
 
 def test_every_listed_make_target_exists(tmp_path: Path) -> None:

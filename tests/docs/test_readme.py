@@ -1,4 +1,4 @@
-"""The README's script, manifest and commands are one example."""
+"""The README's script and commands are one example."""
 
 from __future__ import annotations
 
@@ -12,18 +12,15 @@ from .copy import shell
 from .text import ROOT, blocks
 
 
-def first(language: str) -> str:
-    return next(block.text for block in blocks(language) if block.page == ROOT / "README.md")
+def block_with(language: str, text: str) -> str:
+    return next(block.text for block in blocks(language) if block.page == ROOT / "README.md" and text in block.text)
 
 
 @pytest.mark.process
 def test_the_example_trains_on_the_given_files(tmp_path: Path) -> None:
-    (new,) = [line for line in first("console").splitlines() if line.startswith("$ umbel new")]
-    shell(new.removeprefix("$ "), tmp_path)
     (tmp_path / "study").mkdir()
-    (tmp_path / "study/train.py").write_text(first("python"))
-    said = shell(first("sh"), tmp_path)
-    assert (tmp_path / "study/job.yaml").read_text() == first("yaml")
+    (tmp_path / "study/train.py").write_text(block_with("python", "script.rounds"))
+    said = shell(block_with("sh", "--script study"), tmp_path)
 
     # With one step a round, FedAvg is gradient descent on the pooled rows, and ends at their least squares.
     files = (tmp_path / "my-job/data").iterdir()
