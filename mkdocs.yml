@@ -87,6 +87,7 @@ nav:
       - train/model.md
       - Go further:
           - train/choosing.md
+          - train/slow-silos.md
           - train/simulation.md
           - train/study.md
           - train/metrics.md

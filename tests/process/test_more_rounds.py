@@ -81,3 +81,24 @@ def test_a_failed_run_goes_on_once_the_cause_is_gone(tmp_path: Path, preflight: 
     (tmp_path / "client.py").write_text(CLIENT)
     assert "Complete: 2 rounds" in command("run", "--resume", tmp_path / "run")
     assert load_file(tmp_path / "run/model.safetensors")["w"] == 1 + 2
+
+
+def test_a_run_that_has_reached_its_deadline_resumes_once_that_is_raised(tmp_path: Path) -> None:
+    def run(*words: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "umbel", "run", *words]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE, check=False)
+
+    # The training waits for a file, so the first run cannot end before its deadline.
+    waits = "while not os.path.exists(ctx.config['go']) and not ctx.should_stop: time.sleep(0.01)\n        calls = "
+    (tmp_path / "client.py").write_text("import os, time" + CLIENT.replace("calls = ", waits))
+    privacy = {"minCohort": 1, "allowSmallCohort": True}
+    config = {"go": str(tmp_path / "go")}
+    job = umbel.Job("client:app", rounds=2, silos=1, config=config, privacy=privacy, activeDeadlineSeconds=1)
+    (tmp_path / "job.yaml").write_text(job.yaml())
+    assert "Failed: DeadlineExceeded" in run("job.yaml", "--out", "run").stderr
+    (tmp_path / "go").touch()
+    assert "Failed: DeadlineExceeded" in run("--resume", "run").stderr
+    manifest = tmp_path / "run/job.yaml"
+    manifest.write_text(manifest.read_text().replace("activeDeadlineSeconds: 1\n", "activeDeadlineSeconds: 600\n"))
+    assert "Complete: 2 rounds" in run("--resume", "run").stdout
+    assert load_file(tmp_path / "run/model.safetensors")["w"] == [1 + 2]

@@ -12,7 +12,13 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import with_result
 from umbel.manifest.read import with_rounds
-from umbel.rounds.reasons import PREFLIGHT_FAILED, SCRIPTS_ENDED, SOME_SCRIPTS_ENDED, TOO_MANY_ABANDONED
+from umbel.rounds.reasons import (
+    DEADLINE_EXCEEDED,
+    PREFLIGHT_FAILED,
+    SCRIPTS_ENDED,
+    SOME_SCRIPTS_ENDED,
+    TOO_MANY_ABANDONED,
+)
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.data_names import file_metadata
@@ -44,13 +50,15 @@ def extend(run: RunDirectory, total: int) -> dict[str, Any]:
 
 
 def try_again(run: RunDirectory, job: FederatedJob) -> None:
-    """Reopens a run that has failed for a cause that the user can remove, such as a full disk or a wrong file."""
+    """Reopens a run that has failed for a cause that the user can remove, such as a full disk or a wrong file, or
+    at a deadline that has been raised since."""
     state = _stored_state(run)
     saved = SavedState.from_json(state["engine"]) if state else SavedState()
-    if saved.reason not in (TOO_MANY_ABANDONED, PREFLIGHT_FAILED):
+    has_time_again = saved.reason == DEADLINE_EXCEEDED and job.spec.active_deadline_seconds > saved.active_seconds
+    if saved.reason not in (TOO_MANY_ABANDONED, PREFLIGHT_FAILED) and not has_time_again:
         return
     result = kept_result(run.server_state)
-    if result is not None and not saved.committed:
+    if result is not None and not saved.committed and not has_time_again:
         raise CliError("spec.prepare: its result is from the data with which the run failed; start a new run")
     saved.outcome = ""
     saved.reason = ""
