@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import signal
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -38,8 +39,8 @@ class LocalRun(Place):
         result = result_in(self.run.path / "result.json") or result_in(self.run.path / "model.safetensors")
         return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result)
 
-    def kill_client(self, silo: str) -> None:
-        self.run.client(silo).kill()
+    def signal_client(self, silo: str, number: signal.Signals) -> None:
+        self.run.client(silo).send_signal(number)
 
     def kill_server(self) -> None:
         self.run.server().kill()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import urllib.request
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -45,7 +46,10 @@ class Place(ABC):
         """Waits for the job's end."""
 
     @abstractmethod
-    def kill_client(self, silo: str) -> None: ...
+    def signal_client(self, silo: str, number: signal.Signals) -> None: ...
+
+    def kill_client(self, silo: str) -> None:
+        self.signal_client(silo, signal.SIGKILL)
 
     @abstractmethod
     def kill_server(self) -> None: ...

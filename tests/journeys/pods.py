@@ -76,9 +76,9 @@ class HubWithPods(Hub):
         self.as_author("model", "get", self.name, "-o", out)
         return result_in(out / "result.json" if out.is_dir() else out)
 
-    def kill_client(self, silo: str) -> None:
+    def signal_client(self, silo: str, number: signal.Signals) -> None:
         (pod,) = self.node.client.listed(f"/api/v1/namespaces/{silo}/pods", f"umbel.dev/job={self.name}")
-        _kill(self.node.processes(silo, pod["metadata"]["name"], "client"))
+        _kill(self.node.processes(silo, pod["metadata"]["name"], "client"), number)
 
     def kill_server(self) -> None:
         self.until(lambda: self.true_condition("ServerReady"), "the server")  # a silo may read its table earlier
@@ -105,11 +105,11 @@ def _pull(node: Cluster, image: str) -> None:
     node.kubectl("delete", "pod/pull")
 
 
-def _kill(processes: list[int]) -> None:
+def _kill(processes: list[int], number: signal.Signals = signal.SIGKILL) -> None:
     assert processes
     for pid in sorted(processes):
         with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+            os.kill(pid, number)
 
 
 @contextlib.contextmanager

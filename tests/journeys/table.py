@@ -35,7 +35,7 @@ JOBS = {
     "continued": "`continueFrom`, on a hub",
 }
 # Each happens to the last of four silos.
-EVENTS = ("none", "fails", "client-killed", "server-killed", "late", "deadline")
+EVENTS = ("none", "fails", "client-killed", "server-killed", "late", "deadline", "outage", "slow-validation")
 
 TABLE = """
 analysis  simulate   plain      fails
@@ -50,6 +50,9 @@ client    run        study      client-killed
 script    run        int4       none
 script    run        int4       client-killed
 trainer   run        config     fails
+client    run        int4       outage
+script    run        plain      slow-validation
+client    run        secure     slow-validation
 analysis  processes  plain      none
 analysis  processes  plain      late
 script    processes  secure     fails
@@ -61,6 +64,11 @@ trainer   processes  continued  client-killed
 client    processes  continued  server-killed
 script    processes  continued  late
 script    processes  continued  deadline
+analysis  processes  plain      outage
+script    processes  secure     outage
+trainer   processes  continued  outage
+trainer   processes  config     slow-validation
+client    processes  continued  slow-validation
 script    slurm      plain      client-killed
 analysis  slurm      secure     client-killed
 client    slurm      study      deadline
@@ -68,12 +76,16 @@ trainer   slurm      int4       late
 script    slurm      config     server-killed
 script    slurm      config     none
 script    slurm      continued  fails
+client    slurm      study      outage
+script    slurm      study      slow-validation
 trainer   pods       plain      deadline
 analysis  pods       secure     server-killed
 script    pods       study      late
 client    pods       int4       fails
 script    pods       config     client-killed
 script    pods       continued  none
+script    pods       config     outage
+client    pods       int4       slow-validation
 """
 # With the field that the refusal names.
 REFUSED = {
@@ -87,6 +99,9 @@ IMPOSSIBLE = {
     ("analysis", "config"): "an analysis has no code of the user's that could read a value",
     ("simulate", "client-killed"): "a virtual silo has no client process",
     ("simulate", "late"): "virtual time stands still while a silo starts",
+    ("simulate", "outage"): "a virtual silo has no link",
+    ("simulate", "slow-validation"): "virtual time stands still while a silo validates",
+    ("analysis", "slow-validation"): "an analysis has no validation",
 }
 
 ROUNDS = 3
@@ -170,7 +185,10 @@ class Journey(NamedTuple):
             rounds["partialUpdates"] = "Refuse"  # where a real silo stops depends on its speed
         if self.event == "late" and self.place != "run":  # there, a gatherSeconds that is given is the whole wait
             rounds["gatherSeconds"] = 0
-        if self.event not in ("none", "late") and not self.lacks_a_silo:
+        if self.event == "slow-validation":
+            spec["evaluation"] = {"timeoutSeconds": 3}
+        # After the last two events, a round has every silo although its quorum does not need them all.
+        if self.event not in ("none", "late", "outage", "slow-validation") and not self.lacks_a_silo:
             rounds["quorum"] = sum("role" not in silo for silo in spec["silos"])
 
     @property

@@ -77,11 +77,11 @@ class HubWithAgents(Hub):
         model = self.job()["status"]["model"]
         return result_in(self.folder / "servers" / model["volume"] / model["path"])
 
-    def kill_client(self, silo: str) -> None:
+    def signal_client(self, silo: str, number: signal.Signals) -> None:
         for pid in running(self._agents[silo].state_dir):
             with contextlib.suppress(OSError):
                 if Path(f"/proc/{pid}/comm").read_text().strip() != "srun":
-                    os.kill(pid, signal.SIGKILL)
+                    os.kill(pid, number)
 
     def _server(self) -> ServerPod:
         return next(pod for pod in list(self._servers.values()) if pod.job == self.name)

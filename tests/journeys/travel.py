@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import signal
+import time
 from pathlib import Path
 
 from process.harness import processes
@@ -13,6 +15,8 @@ from .place import Ending, Place
 from .table import Journey, Object
 
 DEADLINE = "fl_round_deadline_timestamp_seconds"
+OUTAGE_SECONDS = 17  # longer than a round of a few seconds waits for a silo
+OVERRUN_SECONDS = 7  # longer than code may overrun a round of a few seconds
 
 
 def travel(journey: Journey, place: Place, folder: Path) -> None:
@@ -59,15 +63,31 @@ def _start_with_event(journey: Journey, place: Place, manifest: Object) -> None:
             place.kill_server()
         elif journey.event == "late":
             place.until(lambda: place.metric("fl_silos", state="connected") >= 3, "a quorum without it")
+        elif journey.event == "outage":
+            _freeze_for_a_while(place, silo)
+        elif journey.event == "slow-validation":
+            deadline = place.metric(DEADLINE)
+            place.until(lambda: place.metric(DEADLINE) > deadline + 1, "the next round")
+            time.sleep(OVERRUN_SECONDS)  # the event itself
         else:
             deadline = place.metric(DEADLINE)
             place.until(lambda: place.metric(DEADLINE) > deadline + 1, "another attempt")
 
 
+def _freeze_for_a_while(place: Place, silo: str) -> None:
+    """To the server, a frozen client looks like a link that is down. Unlike a firewall, this works in every place."""
+    place.signal_client(silo, signal.SIGSTOP)
+    try:
+        place.until(lambda: place.metric("fl_silos", state="connected") == 3, "the end of its session")
+        time.sleep(OUTAGE_SECONDS)  # the event itself
+    finally:
+        place.signal_client(silo, signal.SIGCONT)
+
+
 def _gate_of(journey: Journey) -> str:
     if journey.code == "analysis":
         return "rows.csv"
-    return "start" if journey.event == "late" else "round-2"
+    return {"late": "start", "slow-validation": "validation-2"}.get(journey.event, "round-2")
 
 
 def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) -> None:
@@ -79,8 +99,12 @@ def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) 
     if not has_result:
         return
     assert any(last_silo in warning for warning in found.warnings) == journey.lacks_a_silo
+    late = [warning for warning in found.warnings if "lacked a late silo" in warning]
+    assert bool(late) == (journey.event == "slow-validation")
     if journey.place != "simulate":
-        assert _without_exceptions(found.warnings) == _without_exceptions(expected.warnings)
+        assert _without_exceptions(
+            [warning for warning in found.warnings if warning not in late]
+        ) == _without_exceptions(expected.warnings)
 
 
 def _without_exceptions(warnings: list[str]) -> list[str]:

@@ -25,6 +25,7 @@ class Line(umbel.Client):
 
     def evaluate(self, parameters, ctx):
         problem.begin_round(ctx.dataset.path, ctx.round)
+        problem.reach(ctx.dataset.path, f"validation-{ctx.round}")
         _, held_out = problem.halves(ctx.dataset.path, ctx.data)
         return umbel.Evaluation(len(held_out), {"loss": problem.loss(parameters["line"], held_out)})
 

@@ -20,5 +20,6 @@ for epoch in script.rounds(range(int(epochs)), model, examples=len(train), keep=
         problem.step(model["line"], velocity, batch, schedule["rate"])
     schedule["rate"] *= decay
     script.exchange()
+    problem.reach(data, f"validation-{epoch + 1}")
     script.report(len(held_out), loss=problem.loss(model["line"], held_out))
 np.savez("line.npz", **model)

@@ -16,7 +16,17 @@ data, epochs, rate = sys.argv[1:]
 train, held_out = problem.halves(data, script.data())
 model = keras.Sequential([keras.Input([1]), keras.layers.Dense(1, kernel_initializer="zeros", name="line")])
 model.compile(keras.optimizers.SGD(float(rate), momentum=0.5), "mse")
-events = keras.callbacks.LambdaCallback(on_epoch_begin=lambda epoch, logs: problem.begin_round(data, epoch + 1))
+
+
+class Events(keras.callbacks.Callback):
+    def on_epoch_begin(self, epoch, logs=None):
+        self.round = epoch + 1
+        problem.begin_round(data, self.round)
+
+    def on_test_batch_begin(self, batch, logs=None):
+        problem.reach(data, f"validation-{self.round}")
+
+
 script.attach(model)
 model.fit(
     train[:, :1],
@@ -24,6 +34,6 @@ model.fit(
     batch_size=len(train) // 2,
     epochs=int(epochs),
     validation_data=(held_out[:, :1], held_out[:, 1]),
-    callbacks=[events],
+    callbacks=[Events()],
     verbose=0,
 )
