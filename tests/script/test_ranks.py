@@ -58,9 +58,11 @@ def test_a_trainer_on_two_ranks_has_the_same_bits_although_one_dies(tmp_path: Pa
     steady, _ = on_two_ranks(study, framework, tmp_path / "steady")
     np.testing.assert_allclose(steady["layer.weight"], plain["weight"], atol=1e-5)  # one rank adds in another order
     study.mark("silo-1", "dies")
+    (steps := study.data["silo-1"] / "steps-1").unlink()
     model, records = on_two_ranks(study, framework, tmp_path / "restarted")
     assert [record["outcome"] == "Committed" for record in records[:5]] == [True, True, False, True, True]
     np.testing.assert_equal(model, steady)
+    assert len(steps.read_text()) == 4 + 1  # an epoch has one step, and only the open one was trained again
     assert records[4]["evaluate"]["loss"] == pytest.approx(plain["loss"], rel=1e-3)
     assert records[4]["examples"] == 32
 

@@ -26,8 +26,8 @@ JOB = JoinedJob("", 0, {}, Layout(()), ranges={"loss": (0.0, np.inf)})
 class Alone:
     """The only silo of a job, so that a committed update is the next model."""
 
-    def __init__(self, study: Study, folder: Path, args: str = "") -> None:
-        self.client: Any = load(f"linear.py --data {{data}} {args}", [str(study.folder)])
+    def __init__(self, study: Study, folder: Path, args: str = "", script: str = "linear.py") -> None:
+        self.client: Any = load(f"{script} --data {{data}} {args}", [str(study.folder)])
         self._fields: dict[str, Any] = {"dataset": Dataset("", study.data["silo-1"]), "state_dir": folder, "_job": JOB}
         self.model, self.state, self.round, self.published = np.zeros(3), {}, 0, {}
 

@@ -18,7 +18,8 @@ import pytest
 from umbel import script
 from umbel.script.errors import ScriptError
 from umbel.script.loop import LoopRun
-from umbel.script.messages import MODEL, LoopReached, ScriptTask, Trained, Validated
+from umbel.script.messages import MODEL, Checkpoint, LoopReached, ScriptTask, TopReached, Trained, Validated
+from umbel.script.trainers import TrainerRun
 from umbel.script.weights import digest_of
 
 from .study import Study, outcomes, result
@@ -39,6 +40,7 @@ class PlayedSilo:
         published: The pooled loss of each round. Without it, that is the silo's own.
         shares: By round, the part of its steps for which the silo has time.
         kills: The rounds after whose commit the script is started again.
+        kills_within: The rounds at whose end the script is started again, before its update has left.
         task: Fields for each task.
     """
 
@@ -51,29 +53,45 @@ class PlayedSilo:
         published: Callable[[int], float] | None = None,
         shares: dict[int, float] | None = None,
         kills: Iterable[int] = (),
+        kills_within: Iterable[int] = (),
         **task: Any,
     ) -> None:
+        self._kills_within = set(kills_within)
         self._total, self._published, self._shares, self._kills = total, published, shares or {}, set(kills)
-        self._next = ScriptTask(round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, **task})
+        self._next = ScriptTask(
+            round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, "wants_top": True, **task}
+        )
         self.model: dict[str, Any] = {}
         self.steps: list[tuple[int, int]] = []
         self.losses: list[float] = []
         self.remarks: set[str] = set()
         self.counts: set[int] = set()
-        self.resumed = None
+        self.resumed: Checkpoint | None = None
+        self.trained_steps = 0  # with those that were thrown away
 
     def play(self, study: Study, framework: str, features: str) -> dict[str, np.ndarray]:
+        def counted_step(run: TrainerRun) -> bool:
+            self.trained_steps += 1
+            return plain_step(run)
+
+        plain_step = TrainerRun.step
         self.checkpoints = study.folder.with_name("checkpoints")
         while True:
             self.task = ScriptTask("initial")
             try:
-                with mock.patch.object(script, "_run", LoopRun(self)):  # type: ignore[arg-type]
+                with (
+                    mock.patch.object(script, "_run", LoopRun(self)),  # type: ignore[arg-type]
+                    mock.patch.object(TrainerRun, "step", counted_step),
+                ):
                     return alone(study, framework, features)
             except Killed:
                 continue
 
     def answer(self, answer: Any, tensors: Iterable[tuple[str, Any]] = (), save: Any = None) -> None:
         task, sent = self._next, {name: np.array(array) for name, array in tensors}
+        if isinstance(answer, Trained) and task.round in self._kills_within:
+            self._kills_within.remove(task.round)
+            raise Killed
         self.model = sent or self.model
         if isinstance(answer, LoopReached | Validated):
             self.counts.add(answer.examples)
@@ -100,7 +118,8 @@ class PlayedSilo:
         return [value]
 
     def send(self, message: Any) -> None:
-        pass
+        if isinstance(message, TopReached):
+            self.resumed = Checkpoint(message.folder, at_top=True)
 
     def remark(self, about: str, text: str) -> None:
         self.remarks.add(about)
@@ -141,11 +160,14 @@ def test_a_trainer_equals_its_plain_run_also_with_restarts(
     study: Study, framework: str, features: str, rounds: int, kills: tuple[int, ...]
 ) -> None:
     plain = alone(study, framework, features)
-    for silo in (PlayedSilo(), PlayedSilo(kills=kills)):
+    steady, interrupted = PlayedSilo(), PlayedSilo(kills_within=(2, 3))
+    for silo in (steady, PlayedSilo(kills=kills), interrupted):
         assert_equal(silo.play(study, framework, features), plain)
         assert_equal(silo.model, plain)
         assert (len(silo.steps), silo.counts) == (rounds, {32})
         assert silo.remarks <= {"resumed"}
+    open_rounds = steady.steps[1][0] + steady.steps[2][0]
+    assert interrupted.trained_steps == steady.trained_steps + open_rounds
 
 
 @pytest.mark.parametrize("framework", FRAMEWORKS)

@@ -90,6 +90,7 @@ class KeptObjects:
         others = [index for index in range(len(self._keep)) if index not in self._containers]
         self._order = self._containers + sorted(others, key=lambda index: _copies_in_place(self._keep[index]))
         self._pickles(TensorWriter())
+        self._last_tensors: tuple[Path, str] | None = None  # the file that was written last, and its digest
 
     def _pickles(self, tensors: TensorWriter) -> bytes:
         states = [self._accesses[index].get() for index in self._order]
@@ -98,8 +99,13 @@ class KeptObjects:
         except (pickle.PicklingError, AttributeError, TypeError) as error:
             raise ScriptError(f"`keep` holds what cannot be pickled: {error}; keep only its values") from None
 
-    def saver(self, position: LoopPosition, silo: SiloLink, folder: Path) -> Callable[[], None]:
-        """Returns a function that writes the checkpoint. Nothing is copied, so call it before the script goes on."""
+    def saver(
+        self, position: LoopPosition, silo: SiloLink, folder: Path, *, may_link: bool = False
+    ) -> Callable[[], None]:
+        """Returns a function that writes the checkpoint. Nothing is copied, so call it before the script goes on.
+
+        ``may_link``: nothing was trained since the last checkpoint, so the two may share their file of tensors.
+        """
         tensors = TensorWriter()
         pickles = self._pickles(tensors)
         generators = silo.gather({name: access.get() for name, access in _generators().items()})
@@ -108,13 +114,30 @@ class KeptObjects:
         def save() -> None:
             if silo.rank > 0:
                 return
-            digest = xxhash.xxh3_128()
-            with writing(folder), (folder / TENSORS).open("wb") as file:
-                large_files.write(file, tensors.contents(), digest.update)
-                (folder / (TENSORS + DIGEST)).write_text(digest.hexdigest())
+            with writing(folder):
+                path = folder / TENSORS
+                digest = (may_link and self._link_tensors(tensors, path)) or _write_tensors(tensors, path)
+                (folder / (TENSORS + DIGEST)).write_text(digest)
                 (folder / KEPT).write_bytes(pickle.dumps(saved))
+            self._last_tensors = (path, digest)
 
         return save
+
+    def _link_tensors(self, tensors: TensorWriter, path: Path) -> str | None:
+        """Makes ``path`` a hard link to the last checkpoint's tensors, if these are the same. Returns their digest."""
+        if self._last_tensors is None:
+            return None
+        last_path, last_digest = self._last_tensors
+        digest = xxhash.xxh3_128()
+        for content in tensors.contents():
+            digest.update(content)
+        if digest.hexdigest() != last_digest:
+            return None
+        try:
+            path.hardlink_to(last_path)
+        except OSError:  # not every file system has hard links
+            return None
+        return last_digest
 
     def prepare(self, folder: Path, silo: SiloLink) -> LoopPosition:
         """Fills the dicts and lists, which the script may read on its way to the position of the checkpoint."""
@@ -150,6 +173,14 @@ class KeptObjects:
                     states[index] = unpickler.load()
         for index in sorted(indices):
             self._accesses[index].set(states[index])
+
+
+def _write_tensors(tensors: TensorWriter, path: Path) -> str:
+    """Returns the file's digest."""
+    digest = xxhash.xxh3_128()
+    with path.open("wb") as file:
+        large_files.write(file, tensors.contents(), digest.update)
+    return digest.hexdigest()
 
 
 def _copies_in_place(kept: Any) -> bool:

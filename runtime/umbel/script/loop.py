@@ -1,12 +1,15 @@
 """One run of a script that has its own loop over `umbel.script.rounds`.
 
-A checkpoint belongs to the moment at which the update was sent. No loop can be entered there, so after a restart the
-script goes through that epoch again, with one batch. Then the checkpoint and the global model replace what it has done.
-A job with spec.continueFrom begins in the same way.
+A restarted script goes on at the top of the open round, from a checkpoint that it has written there.
+
+If it was ended between its exchange and that top, it has only the checkpoint that went with its update. No loop can be
+entered in the middle of its body, so the script goes through that epoch again, in which `steps` yields one batch. Then
+the checkpoint and the global model replace what it has done. A job with spec.continueFrom begins in the same way.
 """
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 import sys
@@ -15,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from umbel.privacy import opacus
-from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder
+from umbel.script.checkpoint import KeptObjects, LoopPosition, NotSaved, new_folder
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Checkpoint
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
@@ -53,6 +56,8 @@ class LoopRun(ScriptRun):
         self._last_of_round = -1
         self._length = math.inf
         self._resuming: Resuming | None = None
+        self._top: Path | None = None  # a checkpoint from which the next round can begin
+        self._body_has_ended = False  # that of the current item
 
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
@@ -63,13 +68,15 @@ class LoopRun(ScriptRun):
         self._start(weights, examples)
         self._length = length_of(items) or math.inf
         self._check_cap(every)
-        first = self._resume(self._silo.task.saved.folder) if self._silo.task.saved else 0
+        numbered = enumerate(items)
+        if self._silo.task.saved:
+            self._resume(self._silo.task.saved, numbered)
         with self._in_loop():
             if not self._closed_before_restart:
-                yield from self._items_from(first, items, every)
+                yield from self._run_items(numbered, every)
 
-    def _items_from(self, first: int, items: Iterable[T], every: int) -> Iterator[T]:
-        for index, item in enumerate(itertools.islice(items, first, None), first):
+    def _run_items(self, numbered: Iterator[tuple[int, T]], every: int) -> Iterator[T]:
+        for index, item in numbered:
             if self._round is None:
                 if index <= self._last_of_round:  # its round was committed at the deadline
                     continue
@@ -77,13 +84,20 @@ class LoopRun(ScriptRun):
                 if self._round is None:
                     return
                 self._last_of_round = int(min(index + every, self._length)) - 1
+                if self._top:
+                    self._offer_top(self._top)
+                    self._top = None
             self._item = index
             self._epoch = Epoch.TRAINING
+            self._body_has_ended = False
             yield item
+            self._body_has_ended = True
             if self._stage is Stage.CLOSED:
                 raise ScriptError(TWICE)
             if self._epoch is Epoch.TRAINING:
                 self.exchange({})
+            if self._round is None and self._top is None:
+                self._save_top()
         if self._round:
             self._end_round(self._round, {})
 
@@ -153,10 +167,25 @@ class LoopRun(ScriptRun):
     def _checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._silo.checkpoints)
-        return Checkpoint(folder), self._kept.saver(position, self._silo, folder)
+        # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
+        has_next_round = self._last_of_round + 1 < self._length < math.inf and current.number != self._cap
+        at_top = self._body_has_ended and has_next_round and not position.closing
+        self._top = folder if at_top else None
+        return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._silo, folder)
 
-    def _resume(self, checkpoint: Path) -> int:
-        """Returns the index of the item in which the checkpoint was made."""
+    def _save_top(self) -> None:
+        """Saves the state between two rounds. That is before the next item is taken, which may draw random numbers."""
+        # The silo removes unknown folders between two tasks, so the training has to be the current one.
+        if self._last_of_round + 1 < self._length and self._await_training() and self._silo.task.wants_top:
+            position = LoopPosition(self._item, self._last_of_round, length=self._length)
+            folder = new_folder(self._silo.checkpoints)
+            with contextlib.suppress(NotSaved):  # the checkpoint of the last update is enough for a restart
+                self._kept.saver(position, self._silo, folder, may_link=True)()
+                self._top = folder
+
+    def _resume(self, saved: Checkpoint, numbered: Iterator[tuple[int, T]]) -> None:
+        """Takes the items that lie before the checkpoint, and restores it, or prepares for that."""
+        checkpoint = saved.folder
         position = self._kept.prepare(checkpoint, self._silo)
         if self._length < position.length:
             raise ScriptError(SHORTER)
@@ -164,11 +193,15 @@ class LoopRun(ScriptRun):
         if position.closing:
             self._closed_before_restart = True
             self._kept.restore(checkpoint, self._silo)
+            return
+        self._last_of_round = position.last
+        for _ in itertools.islice(numbered, position.item + saved.at_top):
+            pass
+        if saved.at_top:
+            self._kept.restore(checkpoint, self._silo)
         else:
             self._resuming = Resuming(checkpoint, position.paused)
             self._round = ScriptRound(Work.SKIPPED)
-            self._last_of_round = position.last
-        return position.item
 
     def _end_round(self, current: ScriptRound, metrics: Mapping[str, float]) -> None:
         self._restore()

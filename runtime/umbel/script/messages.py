@@ -22,15 +22,17 @@ SAVED = "saved"  # from the script, after `Trained`: the checkpoint is written
 
 
 class Checkpoint(NamedTuple):
-    """What a script has saved with an update.
+    """What a script has saved with an update, or at the top of a round.
 
     A trainer's folder is from the round's start. So it also needs the ``steps`` after which the round was cut short,
-    and whether the update was that of the ``closing`` round.
+    and whether the update was that of the ``closing`` round. ``at_top``: nothing of the last round is left to do, so
+    the script resumes with the next one.
     """
 
     folder: Path
     steps: int | None = None
     closing: bool = False
+    at_top: bool = False
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,7 @@ class ScriptTask:
         most_steps: If not 0, the training stops after so many.
         watched: The strategy changes the gradients, or counts the optimizer's steps.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
+        wants_top: The silo has a use for `TopReached`.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]
@@ -65,6 +68,7 @@ class ScriptTask:
     plain_rate: float | None = None
     watched: bool = False
     plain_mean: bool = False
+    wants_top: bool = False
 
 
 class RankPlace(NamedTuple):
@@ -95,6 +99,12 @@ class LoopReached(NamedTuple):
     place: str
     frozen: Mapping[str, str]
     has_trainer: bool = False
+
+
+class TopReached(NamedTuple):
+    """The script begins the task's training, and could resume there from the checkpoint in ``folder``."""
+
+    folder: Path
 
 
 class NamedArray(NamedTuple):
@@ -140,4 +150,4 @@ class EndedBadly(NamedTuple):
 
 
 Answer = LoopReached | Trained | Validated | Nothing
-Message = Answer | EndedBadly | NamedArray | Remark | str
+Message = Answer | EndedBadly | NamedArray | TopReached | Remark | str

@@ -17,11 +17,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from pathlib import Path
 from typing import Any, TypeVar
 
 from umbel.errors import place_in
 from umbel.script.errors import ScriptError
-from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, Trained, Validated
+from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
 from umbel.script.silo_link import SiloLink
 from umbel.script.weights import Weights
 from umbel.sdk.pooled import Pooled
@@ -222,6 +223,12 @@ class ScriptRun(ABC):
         if task.watched:
             self._model.weights.watch(task, self._silo.fetch(CORRECTION), self._optimizer_hooks)
         return ScriptRound(Work.COUNTS, task.round, task.watched)
+
+    def _offer_top(self, folder: Path) -> None:
+        """Tells the silo that a restart can begin with this round."""
+        # A restart loads the global model, so it would lose what the script has done to it since its exchange.
+        if self._silo.task.wants_top and not self._model.has_changed():
+            self._silo.send(TopReached(folder))
 
     def _await_training(self) -> bool:
         """Passes over the evaluations that the script has not made. Returns False if the job has ended."""

@@ -25,6 +25,8 @@ steps = []
 def loss_of(model, rows):
     if model.training:
         steps.append(len(rows))
+        with (data / f"steps-{os.environ.get('RANK')}").open("a") as log:
+            log.write(".")
     if len(steps) == 3 and os.environ.get("RANK") == "1" and (data / "dies").exists():
         (data / "dies").unlink()
         os._exit(9)

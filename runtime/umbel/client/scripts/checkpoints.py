@@ -3,6 +3,9 @@
 Each is a folder with a random name. The silo's state holds only a reference to it, and so decides which one counts. A
 folder is sealed before that state is stored: its files are then on the disk, together with their digests.
 
+The checkpoint from the top of the open round is the successor of the one that the state refers to, whose folder names
+it. It only saves time, so nothing waits for the disk: if it is missing or damaged, the script resumes from the other.
+
 A simulation's state has to be complete in itself, so it also holds the folder as a tar file. Release 0.4.0 stored such
 bytes in real silos too, without a reference.
 """
@@ -28,6 +31,7 @@ from umbel.script.messages import Checkpoint
 
 FOLDER = "script-checkpoints"  # in the state directory
 DIGESTS = "digests.json"
+SUCCESSOR = "successor.json"
 # The names in ctx.state.
 REFERENCE = "umbel/script-checkpoint"
 PACKED = "umbel/script"
@@ -44,16 +48,23 @@ def is_packed(state: Mapping[str, Any]) -> bool:
 
 def reference_to(checkpoint: Checkpoint) -> Any:
     fields = {"name": checkpoint.folder.name, "steps": checkpoint.steps, "closing": checkpoint.closing}
-    return np.frombuffer(json.dumps(fields).encode(), np.uint8)
+    return np.frombuffer(json.dumps(fields | {"at_top": checkpoint.at_top}).encode(), np.uint8)
 
 
 def referred_to(reference: Any, parent: Path) -> Checkpoint:
     fields = json.loads(reference.tobytes())
-    return Checkpoint(parent / fields["name"], fields["steps"], fields["closing"])
+    return Checkpoint(parent / fields["name"], fields["steps"], fields["closing"], fields.get("at_top", False))
 
 
 def seal(folder: Path) -> None:
-    """Does nothing the second time: all attempts of a trainer's round have one checkpoint. Raises OSError."""
+    """Raises OSError."""
+    _write_digests(folder)
+    for path in (*folder.rglob("*"), folder, folder.parent):
+        files.sync(path)
+
+
+def _write_digests(folder: Path) -> None:
+    """Does nothing the second time: a trainer's round has one checkpoint, from its top to its last attempt."""
     if (folder / DIGESTS).exists():
         return
     digests = {}
@@ -64,9 +75,22 @@ def seal(folder: Path) -> None:
         name = str(path.relative_to(folder))
         if path.is_file() and name not in digests:
             digests[name] = _digest(path)
-        files.sync(path)
-    files.sync(folder.parent)
-    files.replace(folder / DIGESTS, json.dumps(digests).encode(), durable=True)
+    files.replace(folder / DIGESTS, json.dumps(digests).encode(), durable=False)
+
+
+def set_successor(folder: Path, successor: Path, round_: int) -> None:
+    """Notes that ``successor`` is from the top of this round. Raises OSError."""
+    _write_digests(successor)
+    files.replace(folder / SUCCESSOR, json.dumps([successor.name, round_]).encode(), durable=False)
+
+
+def successor_of(folder: Path, round_: int) -> Path | None:
+    """Returns the successor, unless it is from a later round than this one, to which the server has gone back."""
+    try:
+        name, its_round = json.loads((folder / SUCCESSOR).read_bytes())
+    except (OSError, ValueError):
+        return None
+    return folder.with_name(name) if its_round <= round_ else None
 
 
 def verify(folder: Path) -> None:

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
+from umbel.client.files import DamagedState
 from umbel.client.scripts import checkpoints
 from umbel.client.scripts.process import ScriptProcess
 from umbel.client.scripts.start import ScriptStart, SharedModel
@@ -50,6 +51,13 @@ class OtherModel(Unsuitable):
     failure = failure.MODEL
 
 
+class _TrialRestart(Exception):
+    """Ends the script of a trial at the top of a round, where it has written the checkpoint in ``folder``."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+
+
 class ScriptClient(Client):
     """The client of a job with spec.app.script. After a failure, the next task starts the script again.
 
@@ -63,7 +71,7 @@ class ScriptClient(Client):
     started_by = StartedBy.SILO
     gpu_ranks = 1  # see `UserProcess`
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
-    restarts = False  # for a trial: the script is started again after each training
+    restarts = False  # for a trial: the script is started again after each training, and at the top of each round
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -77,6 +85,7 @@ class ScriptClient(Client):
         self._started: LoopReached | None = None
         self._untold: tuple[Remark, ...] = ()  # those of the start and of an evaluation go with the next training
         self._version = -1  # the newest one that the process has got
+        self._last_training = (0, b"")  # the round of the last one, and the digest of its model
         self._resumed = False
         self.checkpoint: Path | None = None  # the folder that the script has written last, or resumes from
         self._temporary: Path | None = None  # the folder of checkpoints to which no state refers
@@ -186,42 +195,82 @@ class ScriptClient(Client):
         self._ask(ScriptTask("finish", plain_mean=True), parameters, ctx)  # a real silo is told no strategy here
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
-        version = ctx.round - (task.kind == "train")
-        if version < self._version:  # the server has gone back to an earlier checkpoint
-            self.close()
-        resumes = self._version < 0 and checkpoints.is_in(ctx.state)
-        if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
-            self.close()
         try:
-            saved = self._saved(ctx) if resumes else None
-            process = self._running(ctx, saved)
-            ctx._progress.remarks = self._untold
-            self._untold = ()
-            if self._version < 0:
-                _check_layout(process.started, {name: array.shape for name, array in parameters.items()})
-                _check_frozen(process.started, dict(ctx._job.model.frozen))
-            self._use_own_private(process, parameters, ctx)
-            self._version = version
-            self._resumed = self._resumed or resumes
-            task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
-            task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx))
-            task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
-            shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
-            others = {name: array for name, array in parameters.items() if name not in shared}
-            tensors = {MODEL: others, CORRECTION: ctx._terms.correction or {}}
-            return process.ask(task, tensors, partial(_take, parameters), ctx._progress)
+            try:
+                return self._resume_and_ask(task, parameters, ctx, None)
+            except _TrialRestart as restart:
+                self._process = None
+                self._version = -1
+                self._untold = ctx._progress.remarks
+                return self._resume_and_ask(task, parameters, ctx, Checkpoint(restart.folder, at_top=True))
         except BaseException:
             self.close()
             raise
 
-    def _saved(self, ctx: Context) -> Checkpoint:
-        """Returns the checkpoint of the silo's state. Raises DamagedState."""
+    def _resume_and_ask(
+        self, task: ScriptTask, parameters: dict[str, Any], ctx: Context, saved: Checkpoint | None
+    ) -> Answer:
+        version = ctx.round - (task.kind == "train")
+        # If the server has gone back to an earlier checkpoint, the script's work is that of a model that is gone.
+        if version < self._version or self._has_other_model(task, parameters, ctx):
+            self.close()
+        resumes = self._version < 0 and checkpoints.is_in(ctx.state)
+        if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
+            self.close()
+        if resumes and saved is None:
+            saved = self._saved(task, ctx)
+        process = self._running(ctx, saved)
+        ctx._progress.remarks = self._untold
+        self._untold = ()
+        if self._version < 0:
+            _check_layout(process.started, {name: array.shape for name, array in parameters.items()})
+            _check_frozen(process.started, dict(ctx._job.model.frozen))
+        self._use_own_private(process, parameters, ctx)
+        self._version = version
+        self._resumed = self._resumed or resumes
+        task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
+        task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
+        task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
+        if task.kind == "train":
+            self._last_training = (task.round, task.digest)
+        shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
+        others = {name: array for name, array in parameters.items() if name not in shared}
+        tensors = {MODEL: others, CORRECTION: ctx._terms.correction or {}}
+        return process.ask(task, tensors, partial(_take, parameters), ctx._progress, partial(self._note_top, ctx))
+
+    def _has_other_model(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> bool:
+        """Whether the task is a further attempt at the round that the script has trained, but with another model."""
+        last_round, last_digest = self._last_training
+        if task.kind != "train" or ctx.round != last_round or self._version < 0:
+            return False
+        self._use_first_private(parameters)
+        return digest_of(parameters.items()) != last_digest
+
+    def _wants_top(self, ctx: Context) -> bool:
+        """A simulation's state is complete in itself, and so has no place for a later checkpoint."""
+        return checkpoints.REFERENCE in ctx.state and (self.started_by is StartedBy.SILO or self.restarts)
+
+    def _note_top(self, ctx: Context, folder: Path) -> None:
+        if self.restarts:
+            raise _TrialRestart(folder)
+        committed = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoints(ctx)).folder
+        if ctx.rank == 0 and folder != committed:
+            with contextlib.suppress(OSError):  # the committed checkpoint is enough for a restart
+                checkpoints.set_successor(committed, folder, ctx.round)
+
+    def _saved(self, task: ScriptTask, ctx: Context) -> Checkpoint:
+        """Returns the checkpoint from the top of the open round, or that of the silo's state. Raises DamagedState."""
         if checkpoints.is_packed(ctx.state):
             parent = self._temporary_folder(ctx) if ctx.rank else self._checkpoints(ctx)
             saved = checkpoints.unpacked(ctx.state, new_folder(parent))
         else:
             saved = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoints(ctx))
-            checkpoints.verify(saved.folder)
+            # At the job's end, the script has to pass through its loop, or the code after it would lack its variables.
+            top = None if task.kind == "finish" else checkpoints.successor_of(saved.folder, ctx.round)
+            if top and _is_intact(top):
+                saved = Checkpoint(top, at_top=True)
+            else:
+                checkpoints.verify(saved.folder)
         self.checkpoint = saved.folder
         return saved
 
@@ -241,6 +290,9 @@ class ScriptClient(Client):
             self._first_private = {}
         elif self._version < 0 and (names := [name for name in parameters if matches(name, ctx._local_parameters)]):
             process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, Progress())
+        self._use_first_private(parameters)
+
+    def _use_first_private(self, parameters: dict[str, Any]) -> None:
         for name, array in self._first_private.items():
             np.copyto(parameters[name], array, casting="unsafe")
 
@@ -281,6 +333,14 @@ class ScriptClient(Client):
             self.shared if folder else None,
         )
         return ScriptProcess(start, folder)
+
+
+def _is_intact(folder: Path) -> bool:
+    try:
+        checkpoints.verify(folder)
+    except DamagedState:
+        return False
+    return True
 
 
 def _place(ctx: Context) -> RankPlace:

@@ -30,6 +30,7 @@ from umbel.script.messages import (
     NamedArray,
     Nothing,
     ScriptTask,
+    TopReached,
     Trained,
 )
 from umbel.sdk.api import ScriptFailed, Unsuitable
@@ -77,7 +78,7 @@ class ScriptProcess:
         held.callback(self._process.kill)
         request = start._replace(process=replace(start.process, workdir=directory))
         starting = Progress()
-        started = self._serve(request, {}, lambda *_: None, starting)
+        started = self._serve(request, {}, lambda *_: None, starting, lambda folder: None)
         assert isinstance(started, LoopReached)
         self.started = started
         self.remarks = starting.remarks  # those from before its loop
@@ -88,12 +89,14 @@ class ScriptProcess:
         tensors: Mapping[str, Mapping[str, Any]],
         take: Callable[[str, Any], None],
         progress: Progress,
+        at_top: Callable[[Path], None] = lambda folder: None,
     ) -> Answer:
-        """Returns the script's answer. It may fetch ``tensors``, and those that it sends are passed to ``take``."""
+        """Returns the script's answer. It may fetch ``tensors``, and those that it sends are passed to ``take``.
+        ``at_top`` gets the folder of `TopReached`."""
         if self.ended:
             return Nothing(ended=True)
         self.wait_until_saved()
-        answer = self._serve(task, tensors, take, progress)
+        answer = self._serve(task, tensors, take, progress, at_top)
         self._is_saving = isinstance(answer, Trained)
         if isinstance(answer, Nothing) and answer.ended:
             self.ended = True
@@ -114,12 +117,15 @@ class ScriptProcess:
         tensors: Mapping[str, Mapping[str, Any]],
         take: Callable[[str, Any], None],
         progress: Progress,
+        at_top: Callable[[Path], None],
     ) -> Answer:
         with self._closed_on_failure():
             self._connection.send(request)
             while not isinstance(message := self._receive(progress), Answer):
                 if isinstance(message, NamedArray):
                     take(*message)
+                elif isinstance(message, TopReached):
+                    at_top(message.folder)
                 elif isinstance(message, Remark):
                     progress.remarks += (message,)
                 else:

@@ -1,8 +1,10 @@
 """One run of a script whose trainer owns the loop. The trainer's callbacks call the methods of `TrainerRun`.
 
 A trainer can only resume where its own checkpoints do, which is not between a training and its validation. So the
-checkpoint that goes with an update is that of the round's start. After a restart, the trainer repeats that round
-without sending it, and the global model replaces the result. Its callbacks then see the pooled metrics as before.
+checkpoint is written at the top of each round, and a restarted trainer goes on from there.
+
+If it was ended between its exchange and the next top, it repeats the committed round without sending it, and the global
+model replaces the result. Its callbacks then see the pooled metrics as before.
 """
 
 from __future__ import annotations
@@ -61,6 +63,7 @@ class TrainerRun(ScriptRun):
         self._allowed = math.inf
         self._repeated_steps = math.inf
         self._is_capped = False
+        self._repeats_round = bool(silo.resumed and not silo.resumed.at_top)
         if silo.resumed:
             self._folder = silo.resumed.folder
             self._repeated_steps = silo.resumed.steps or math.inf
@@ -149,13 +152,15 @@ class TrainerRun(ScriptRun):
     def begin_round(self, planned: int, save: Callable[[Path], object] = lambda path: None) -> None:
         """Waits for a training of ``planned`` steps, or 0 if unknown. ``save`` writes the trainer's checkpoint."""
         self._epoch = Epoch.TRAINING
-        if self.resumed:
+        is_resuming = bool(self.resumed)
+        if is_resuming:
             self.resumed = None
             self._kept.restore(self._folder, self._silo)
             self._notice("resumed")
-            self._round = ScriptRound(Work.DISCARDED, planned=planned)
-            self._allowed = self._repeated_steps
-            return
+            if self._repeats_round:
+                self._round = ScriptRound(Work.DISCARDED, planned=planned)
+                self._allowed = self._repeated_steps
+                return
         self._round = self._begin_round()
         if self._round is None:  # the job has ended, but no trainer can be stopped before it has made a step
             self._is_capped = True
@@ -164,10 +169,16 @@ class TrainerRun(ScriptRun):
             return
         self._round.planned = planned
         self._allowed = self._allowed_steps(self._round)
+        if not is_resuming:  # otherwise the checkpoint is this round's already
+            self._save_top(save)
+
+    def _save_top(self, save: Callable[[Path], object]) -> None:
         self._folder = self._silo.gather(new_folder(self._silo.checkpoints))[0]  # all ranks write into one
         self._kept.saver(LoopPosition(0, 0), self._silo, self._folder)()
         with writing(self._folder):
             save(self._folder / TRAINER)
+        self._silo.gather(None)  # the folder is complete once every rank is here
+        self._offer_top(self._folder)
 
     def step(self) -> bool:
         """Counts a step, and pauses at the deadline. Returns whether the rest of the round has to be left out."""
