@@ -166,9 +166,10 @@ class ClientFiles:
     def remove_script_checkpoints(self, task: TaskRequest, in_use: Path | None) -> None:
         """Removes those from which the script will never resume. A new training replaces the pending state."""
         paths = [self._path(generation) for generation in sorted(self._generations)[-KEPT:]]
+        newest = _script_checkpoint(paths[-1]) if paths else None
         if self._pending is not None and (self._pending == task.token or not task.train):
             paths.append(self.directory / PENDING)
-        needed = [in_use, *map(_script_checkpoint, paths)]
+        needed = [in_use, newest and checkpoints.successor_of(newest, task.round), *map(_script_checkpoint, paths)]
         checkpoints.remove_others(self.directory / checkpoints.FOLDER, [folder.name for folder in needed if folder])
 
     def receipt_for(self, task: TaskRequest, state: State) -> int:
