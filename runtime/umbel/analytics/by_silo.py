@@ -16,7 +16,7 @@ import numpy as np
 from scipy.special import chdtrc
 
 from umbel.analytics.report.digits import error_slack
-from umbel.analytics.report.model_tables import effects
+from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.rounded import describe, models
 from umbel.analytics.rounded.numbers import SIGNIFICANT, rounding_variance, wald
 from umbel.analytics.rows import Floats, analysis_of, step_of
@@ -32,7 +32,7 @@ def _estimates_in(result: Mapping[str, Any]) -> dict[str, tuple[float, float | N
     if "coefficients" in result:
         return {
             row["term"]: (row["estimate"], row["standardError"], result["rows"], row.get("step", 0))
-            for row in effects(result)
+            for row in ModelTerms(result).effects()
         }
     found = {}
     for column in () if result.get("weights") else result.get("columns", ()):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import THROUGH, at_place, place_of, rounded_p
+from umbel.analytics.report.digits import at_place, place_of, rounded_p, trimmed
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
+from umbel.analytics.report.effects import write_effect
 from umbel.analytics.report.figures import LINE, effect_axis
-from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term, weighting
-from umbel.analytics.report.wording import HIDDEN, RANGES, Json, ReportTable, Wording, count, number, p_is, trimmed
+from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, weighting
+from umbel.analytics.report.rounded_cells import Cell, describe_rounding
+from umbel.analytics.report.terms import ModelTerms
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_is
 from umbel.report.charts import RIGHT, WIDE
 
 ALL = "all silos"
@@ -21,21 +24,23 @@ LARGEST = 12
 
 def _terms(words: Wording, step: Json) -> tuple[list[tuple[str, Json]], str | None, str]:
     """Returns the entries of ``bySilo`` with their labels, the kind of ratio if they are ratios, and their kind."""
-    entries = (step.get("cox") or step).get("bySilo", ())
-    if step["step"] == "describe":
+    result = step.get("cox") or step
+    entries = result.get("bySilo", ())
+    if step["step"] == "describe" or not entries:
         return [(words.label(entry["term"]), entry) for entry in entries], None, "mean"
     ratio = HAZARD_RATIO if step["step"] == "survival" else RATIOS.get(step.get("family", ""))
-    return [(term(words, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
+    terms = ModelTerms(result)
+    return [(terms.label(words, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
 
 
 def _lines(entry: Json) -> list[tuple[str, Json]]:
     return [*((row["silo"], row) for row in entry["silos"]), (ALL, entry["all"])]
 
 
-def _effect(row: Json, ratio: str | None) -> str:
+def _effect(row: Json, ratio: str | None) -> Cell:
     if row["estimate"] is not None and not row["standardError"]:
         return trimmed(number(row["estimate"]))
-    return effect(row, ratio)
+    return write_effect(row, ratio)
 
 
 def _measures(found: Json) -> list[str]:
@@ -69,7 +74,7 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
     entries, ratio, kind = _terms(words, step)
     if not entries:
         return
-    rows = []
+    rows: list[list[Cell]] = []
     measures = []
     for label, entry in entries:
         rows += [
@@ -80,11 +85,9 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
         if found:
             measures.append([label, *_measures(found), found["mostDifferent"] or ""])
     notes = [OWN_ROWS, *weighting(words, step.get("cox") or step)]
-    if any(THROUGH in row[-1] for row in rows):
-        notes.append(RANGES)
     if any(HIDDEN in row for row in rows):
         notes.append(_why_hidden(words, step, kind))
-    yield ReportTable(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
+    yield ReportTable.from_cells(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
     if measures:
         notes = [
             f"Cochran's Q, and DerSimonian and Laird's tau²{' of the logarithm' if ratio else ''}, from the silos that "
@@ -110,8 +113,7 @@ def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
                 note = " ".join([note, *_doubts(label, found), OF_ROUNDED])
             if any(row["estimate"] is None for row in entry["silos"]):
                 note += f" {_why_hidden(words, step, kind)}"
-            if any(THROUGH in _effect(row, ratio) for _, row in _lines(entry)):
-                note += f" {RANGES}"
+            note = " ".join([note, *describe_rounding(_effect(row, ratio) for _, row in _lines(entry))])
             height = LINE * (len(entry["silos"]) + 2) + 24
             body = list(_forest(entry, ratio, kind))
             yield ReportFigure(f"By silo, {label}", WIDE, height, body, note=note, context=context)
@@ -127,7 +129,7 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
     for at, (name, row) in enumerate(lines):
         y = LINE * (at + 1.5)
         yield text(0, y + 4, name, "start", "ink")
-        yield text(WIDE - 90, y + 4, _effect(row, ratio), "end", "ink")
+        yield text(WIDE - 90, y + 4, str(_effect(row, ratio)), "end", "ink")
         yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
         if row["estimate"] is None:
             continue

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Iterator, Sequence
 
-from umbel.analytics.report.digits import lower_bound, percent, true_digits, upper_bound, within
-from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, trimmed
+from umbel.analytics.report.digits import at_place, last_place, max_distance, trimmed
+from umbel.analytics.report.rounded_cells import Cell, RoundedCell, percent_cell
+from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number
 
 QUARTILES = (25, 50, 75)
 TESTS = {"ChiSquared": "Pearson's chi-squared test", "WelchT": "Welch's t test", "WelchAnova": "Welch's ANOVA"}
 COMPARISONS = {"smd": "SMD", "test": "p"}
 LEAST_EXPECTED = 5
+BALANCED = 0.1  # the usual limit of a negligible SMD
+MOMENTS = "mean (SD)"
 ABOVE_ZERO = 1e-300  # the bound of an interval that lies between 0 and all positive numbers
 
 
@@ -24,7 +28,7 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
         max_error = correlations.get("maxError", 0)
         cells = [[_correlation(cell, max_error) for cell in row] for row in correlations["values"]]
         rows = [[name, *row] for name, row in zip(names, cells, strict=True)]
-        yield ReportTable(
+        yield ReportTable.from_cells(
             "Correlations",
             ["", *names],
             rows,
@@ -32,18 +36,19 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
         )
 
 
-def _correlation(value: float | None, max_error: float) -> str:
+def _correlation(value: float | None, max_error: float) -> Cell:
     if value is None:
         return ABSENT
-    if max_error <= 0.005:
+    if not max_error:
         return f"{value:.2f}"
-    return true_digits(value, max(-1, value - max_error), min(1, value + max_error), coarsest=0.1)[0]
+    error = max_distance(value, -2, value - max_error, value + max_error)
+    return RoundedCell(at_place(value, -2), error, "a correlation")
 
 
 def _baseline(words: Wording, step: Json) -> ReportTable:
     groups = step.get("groups", [])
     sizes = [step["rows"], *(group["rows"] for group in groups)]
-    rows = [["rows", *map(count, sizes)]]
+    rows: list[list[Cell]] = [["rows", *map(count, sizes)]]
     notes = []
     for column in step["columns"]:
         label = words.label(column["name"])
@@ -67,44 +72,55 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
         notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
     if words.is_rounded:
         notes.append("Counts are rounded to five.")
-    if any(sign in cell for row in rows for cell in row[1 : 1 + len(sizes)] for sign in ("[<", ", ≥")):
+    if any(sign in str(cell) for row in rows for cell in row[1 : 1 + len(sizes)] for sign in ("[<", ", ≥")):
         notes.append("With < or ≥, a percentile is only bounded, because too few values lie beyond it to say more.")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
-    rows = [row + [""] * (len(head) - len(row)) for row in rows]
+    rows = [[*row, *[""] * (len(head) - len(row))] for row in rows]
     title = "Weighted summary" if step.get("weights") else "Summary"
     title += f" by {words.label(step['by'])}" if groups else ""
-    return ReportTable(title, head, rows, [*words.signs(rows), *notes, *_comparison_notes(words, step)])
+    return ReportTable.from_cells(title, head, rows, [*words.signs(rows), *notes, *_comparison_notes(words, step)])
 
 
-def _comparison(words: Wording, column: Json) -> Iterator[str]:
+def _comparison(words: Wording, column: Json) -> Iterator[Cell]:
     """Yields the standardized difference and the p-value, if the result has them."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     hidden = any(None in (group["count"], *group.get("counts", [group.get("mean")])) for group in groups)
     instead = HIDDEN if hidden else ABSENT
     if "smdAtLeast" in column and len(groups) > 1:
-        yield _range_of_smd(column["smdAtLeast"], column["smdAtMost"])
+        yield _rounded_smd(words, column)
     elif "smd" in column:
         yield instead if column["smd"] is None else f"{column['smd']:.3f}"
     if "test" in column:
         yield words.p(column["test"]["p"]) if column["test"] else instead
 
 
-def _range_of_smd(low: float | None, high: float | None) -> str:
-    if low is None:
-        return HIDDEN
-    if high is None:
-        return f"≥{lower_bound(low, -1)}"
-    place = -2 if high - low < 0.2 else -1
-    return f"{lower_bound(low, place)} to {upper_bound(high, place)}"
+def _rounded_smd(words: Wording, column: Json) -> Cell:
+    """None stands for infinity, unless the lower bound is None too."""
+    smd = column["smd"]
+    if smd is None:
+        return HIDDEN if column["smdAtLeast"] is None else ABSENT
+    if column["smdAtMost"] is None:
+        return RoundedCell(at_place(smd, -2), math.inf, "an SMD", f"for {words.label(column['name'])}")
+    return RoundedCell(at_place(smd, -2), max_distance(smd, -2, column["smdAtLeast"], column["smdAtMost"]), "an SMD")
+
+
+def _may_hide_imbalance(column: Json) -> bool:
+    """Whether the SMD reads as negligible, although the exact one need not be."""
+    if column.get("smdAtMost") is None:
+        return False
+    return bool(round(column["smd"], 2) <= BALANCED < column["smdAtMost"])
 
 
 def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
     if any("smd" in column for column in step["columns"]):
         largest = ", the largest between two groups" if len(step["groups"]) > 2 else ""
         yield f"SMD: absolute standardized mean difference{largest}, without missing values."
-    if any("smdAtLeast" in column for column in step["columns"]):
-        yield "The exact SMD lies in the given range. It is suppressed if that reaches from below 0.1 to above 0.8."
+    if any("smdAtLeast" in column and column["smdAtLeast"] is None for column in step["columns"]):
+        yield "An SMD is suppressed if the exact one could be anything from below 0.1 to above 0.8."
+    doubtful = [words.label(column["name"]) for column in step["columns"] if _may_hide_imbalance(column)]
+    if doubtful:
+        yield f"Without rounding, the SMD could be above {BALANCED} for {', '.join(doubtful)}."
     tests = {words.label(column["name"]): column["test"] for column in step["columns"] if column.get("test")}
     if step.get("testsOmitted"):
         yield "No tests: they need independent rows, and some persons have several. Compare the groups with a model."
@@ -119,23 +135,23 @@ def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
         yield f"An expected count {verb} below {LEAST_EXPECTED}, so p is unreliable for {', '.join(sparse)}."
 
 
-def _lines(words: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
+def _lines(words: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[Cell]]:
     summaries = [column["all"], *column.get("groups", ())]
     totals = list(zip(summaries, sizes, strict=True))
     for at, level in enumerate(column.get("levels", ())):
         yield [f" {level}", *(_level(words, summary, at, total) for summary, total in totals)]
     if "levels" not in column:
-        found = [_statistics(summary, column["all"].get("std")) for summary in summaries]
-        for name in found[0] or ["mean (SD)"]:
+        found = _statistics(words.label(column["name"]), summaries)
+        for name in found[0] or [MOMENTS]:
             absent = [ABSENT if summary["count"] == 0 else HIDDEN for summary in summaries]
             cells = [cell.get(name, instead) for cell, instead in zip(found, absent, strict=True)]
-            if cells[0] != f"{HIDDEN}, {HIDDEN}":  # a small study has no percentiles 5 and 95
+            if str(cells[0]) != f"{HIDDEN}, {HIDDEN}":  # a small study has no percentiles 5 and 95
                 yield [f" {name}", *cells]
     if column["all"]["missing"] != 0:
         yield [" missing", *(words.count_of(summary["missing"], total) for summary, total in totals)]
 
 
-def _level(words: Wording, summary: Json, at: int, total: int | None) -> str:
+def _level(words: Wording, summary: Json, at: int, total: int | None) -> Cell:
     if "shares" not in summary or summary["count"] == 0:
         cells = [cell for cell in (*summary["counts"], summary["missing"]) if cell != 0]
         if words.is_rounded and summary["counts"][at] and len(cells) == 1:  # the other cells' 0 is exact
@@ -144,37 +160,67 @@ def _level(words: Wording, summary: Json, at: int, total: int | None) -> str:
     if summary["shares"][at] is None:
         return HIDDEN
     step = summary["shareSteps"][at] if "shareSteps" in summary else 0.01  # Umbel 0.4 did not store it
-    return percent(summary["shares"][at], step / 2)
+    return percent_cell(summary["shares"][at], step / 2)
 
 
-def _statistics(summary: Json, deviation: float | None) -> dict[str, str]:
+def _statistics(label: str, summaries: Sequence[Json]) -> list[dict[str, Cell]]:
+    """Returns the cells of a numeric column, for all rows and for each group, by the names of their lines."""
+    steps = [summary["step"] for summary in summaries if summary.get("step")]
+    if not steps:
+        return [_exact_statistics(summary, summaries[0].get("std")) for summary in summaries]
+    # All groups get the decimals of the coarsest step, unless that would blur a much more precise group.
+    mean_place = last_place(min(max(steps), 5 * min(steps)))
+    # Percentiles drop the decimals that are 0 in all groups, as with whole years.
+    values = [entry["value"] or 0 for summary in summaries for entry in summary.get("percentiles", ())]
+    percentile_place = mean_place
+    while percentile_place < 0 and all(round(value, -percentile_place - 1) == value for value in values):
+        percentile_place += 1
+    return [_rounded_statistics(f"for {label}", summary, mean_place, percentile_place) for summary in summaries]
+
+
+def _percentile_lines(summary: Json) -> Iterator[tuple[str, str, Sequence[float]]]:
+    """Yields the name of each line of percentiles, the template of its cells, and its percents."""
+    percents = [entry["percent"] for entry in summary.get("percentiles", ())]
+    if percents:
+        yield "median [Q1, Q3]", "{} [{}, {}]", (50, 25, 75)
+        yield "percentiles 5, 95", "{}, {}", (5, 95)
+    for percent in percents:
+        if percent not in (5, *QUARTILES, 95):
+            yield f"percentile {percent:g}", "{}", (percent,)
+
+
+def _exact_statistics(summary: Json, deviation: float | None) -> dict[str, Cell]:
     if "mean" not in summary:
         return {}
-    if summary.get("step"):
-        coarsest = max(summary["std"] / 4, summary["step"])
-        mean, std = (within(summary[key], summary["step"] / 2, coarsest) for key in ("mean", "std"))
-        at = {entry["percent"]: _rounded_percentile(entry, coarsest) for entry in summary.get("percentiles", ())}
-    else:
-        deviation = min(filter(None, (deviation, summary["std"])), default=None)  # a group's can be far smaller
-        mean, std = (number(summary[key], deviation) for key in ("mean", "std"))
-        at = {entry["percent"]: _percentile(entry, deviation) for entry in summary.get("percentiles", ())}
-    moments = {"mean (SD)": f"{mean} ({std})"}
-    if not at:
-        return moments
-    return moments | {
-        "median [Q1, Q3]": f"{at[50]} [{at[25]}, {at[75]}]",
-        "percentiles 5, 95": f"{at[5]}, {at[95]}",
-        **{f"percentile {rank:g}": entry for rank, entry in at.items() if rank not in (5, *QUARTILES, 95)},
-    }
+    deviation = min(filter(None, (deviation, summary["std"])), default=None)  # a group's can be far smaller
+    cells: dict[str, Cell] = {MOMENTS: f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})"}
+    texts = {entry["percent"]: _percentile(entry, deviation) for entry in summary.get("percentiles", ())}
+    for name, template, percents in _percentile_lines(summary):
+        cells[name] = template.format(*(texts[percent] for percent in percents))
+    return cells
 
 
-def _rounded_percentile(found: Json, coarsest: float) -> str:
-    value = found["value"]
-    if value is None:
-        return HIDDEN
-    if value:  # outliers may make the deviation far larger than the value
-        coarsest = min(coarsest, abs(value) / 2)
-    return true_digits(value, found["low"], found["high"], coarsest)[0]
+def _rounded_statistics(subject: str, summary: Json, mean_place: int, percentile_place: int) -> dict[str, Cell]:
+    if "mean" not in summary:
+        return {}
+    moments = summary["mean"], summary["std"]
+    slack = summary["step"] / 2
+    text = "{} ({})".format(*(at_place(value, mean_place) for value in moments))
+    error = max(max_distance(value, mean_place, value - slack, value + slack) for value in moments)
+    cells: dict[str, Cell] = {MOMENTS: RoundedCell(text, error, "a mean or SD", subject)}
+
+    texts = {}
+    errors = {}
+    for entry in summary.get("percentiles", ()):
+        if entry["value"] is not None:
+            texts[entry["percent"]] = at_place(entry["value"], percentile_place)
+            errors[entry["percent"]] = max_distance(entry["value"], percentile_place, entry["low"], entry["high"])
+    for name, template, percents in _percentile_lines(summary):
+        text = template.format(*(texts.get(percent, HIDDEN) for percent in percents))
+        shown = [errors[percent] for percent in percents if percent in errors]
+        kind = "a median or quartile" if 50 in percents else "another percentile"
+        cells[name] = RoundedCell(text, max(shown), kind, subject) if shown else text
+    return cells
 
 
 def _percentile(found: Json, deviation: float | None) -> str:

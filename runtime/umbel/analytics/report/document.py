@@ -50,7 +50,7 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(words.heading(number, step), "", []) + _note(words.basis(step))
-    shown = _pooled(words, step)
+    shown = [part for part in _pooled(words, step) if is_in_report(part)]
     has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
     note = figures.about_bins(words) if has_histograms else ""
     section = parts.section(words.heading(number, step), words.basis(step), _markup(shown)) + _note(note)
@@ -62,6 +62,10 @@ def _section(words: Wording, number: int, step: Json) -> str:
 
 def _markup(shown: Sequence[ReportTable | ReportFigure]) -> list[str]:
     return [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
+
+
+def is_in_report(part: ReportTable | ReportFigure) -> bool:
+    return isinstance(part, ReportTable) or not part.is_only_exported
 
 
 def exhibits(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:

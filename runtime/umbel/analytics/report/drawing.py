@@ -15,7 +15,8 @@ class ReportFigure:
     """A figure, for the report or for a file of its own.
 
     ``body`` has its SVG elements, and ``legend`` the name and the CSS class of each series. ``context`` is what the
-    report says elsewhere, and what a file of its own has to add to ``note``.
+    report says elsewhere, and what a file of its own has to add to ``note``. A figure that ``is_only_exported``
+    shows too little for the report.
     """
 
     title: str
@@ -25,6 +26,7 @@ class ReportFigure:
     legend: Sequence[tuple[str, str]] = ()
     note: str = ""
     context: Sequence[str] = ()
+    is_only_exported: bool = False
 
 
 def color(number: int) -> str:

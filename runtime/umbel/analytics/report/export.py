@@ -1,7 +1,8 @@
 """The report's tables as CSV files, and its figures as SVG files that need nothing else.
 
-They have the report's rounded numbers, which reveal less than those of result.json. A CSV file is only a table, so what
-the report says about it goes into notes.txt.
+They have the report's numbers, which follow from result.json alone. After the report's columns, a table has one for
+each rounded column, with how far its cells can be from the exact values. A CSV file is only a table, so what the report
+says about it goes into notes.txt.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ import html
 import io
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from umbel.analytics.report.document import exhibits
+from umbel.analytics.report.document import exhibits, is_in_report
 from umbel.analytics.report.drawing import ReportFigure, box, color, text
 from umbel.analytics.report.wording import ABSENT, Json, ReportTable, Wording
 from umbel.errors import CliError
@@ -52,8 +53,7 @@ def _files(result: Json) -> Iterator[tuple[str, bytes]]:
     notes = [f"These notes belong to the tables and figures in this folder. {words.rules()}"]
     for number, step in enumerate(result["steps"], 1):
         notes += ["", "", words.heading(number, step), words.basis(step)]
-        for place, part in enumerate(() if "failed" in step else exhibits(words, step), 1):
-            name = "-".join([str(number), str(place), *re.findall(r"\w+", part.title.partition(":")[0].lower()[:50])])
+        for name, part in _name_exhibits(number, [] if "failed" in step else exhibits(words, step)).items():
             if isinstance(part, ReportTable):
                 yield f"{name}.csv", _csv(part).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
                 notes += ["", f"{name}.csv: {part.title}", *part.notes]
@@ -63,6 +63,22 @@ def _files(result: Json) -> Iterator[tuple[str, bytes]]:
     yield "notes.txt", "".join(f"{NOT_XML.sub(' ', line)}\n" for line in notes).encode()
 
 
+def _name_exhibits(step: int, parts: Sequence[ReportTable | ReportFigure]) -> dict[str, ReportTable | ReportFigure]:
+    """Names each file by its step, its position in the report and its title.
+
+    A figure that the report leaves out has its position among all parts. It changes no other name, and takes none.
+    """
+
+    def name(position: int, title: str) -> str:
+        return "-".join([str(step), str(position), *re.findall(r"\w+", title.partition(":")[0].lower()[:50])])
+
+    named = {name(position, part.title): part for position, part in enumerate(filter(is_in_report, parts), 1)}
+    for position, part in enumerate(parts, 1):
+        if not is_in_report(part):
+            named.setdefault(name(position, part.title), part)
+    return named
+
+
 def _caption(figure: ReportFigure) -> str:
     return " ".join(filter(None, [*figure.context, figure.note]))
 
@@ -70,7 +86,9 @@ def _caption(figure: ReportFigure) -> str:
 def _csv(table: ReportTable) -> str:
     file = io.StringIO()
     writer = csv.writer(file, quoting=csv.QUOTE_ALL)
-    writer.writerows(map(_inert, row) for row in (table.head, *table.rows))
+    for index, row in enumerate([table.head, *table.rows]):
+        max_errors = [column[index] for column in table.max_errors]
+        writer.writerow(map(_inert, [*row, *max_errors]))
     return file.getvalue()
 
 

@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
-from umbel.analytics.report.model_tables import MOST_FEATURES, effect, effects, term
+from umbel.analytics.report.effects import write_effect
+from umbel.analytics.report.model_tables import MOST_FEATURES
+from umbel.analytics.report.terms import ModelTerms, NamePart, label_part
 from umbel.analytics.report.wording import FROM_ROUNDED, HIDDEN, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 
@@ -43,14 +45,16 @@ def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
             if "histogram" in summary
         ]
         bars = [sum(1 for bar in bins if _is_closed(bar) and bar["share"]) for _, _, bins in series]
-        if max(bars, default=0) >= (3 if words.is_rounded else 2):  # fewer show no shape
+        if any(_is_closed(bar) for _, _, bins in series for bar in bins):
+            has_shape = max(bars) >= (3 if words.is_rounded else 2)
             legend = [(name, css) for name, css, _ in series if "by" in step]
             body = [*_bars(series), *_tails(words, series)]
             is_hidden = any(bar["share"] is None for _, _, bins in series for bar in bins)
             note = f"{HIDDEN} marks a suppressed bin." if is_hidden else ""
             context = [words.basis(step), about_bins(words)]
             height = HEIGHT + TAIL * len(series)
-            yield ReportFigure(words.label(column["name"]), WIDTH, height, body, legend, note, context)
+            title = words.label(column["name"])
+            yield ReportFigure(title, WIDTH, height, body, legend, note, context, is_only_exported=not has_shape)
 
 
 def about_bins(words: Wording) -> str:
@@ -121,25 +125,24 @@ def _tails(words: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) ->
 
 def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -> Iterator[ReportFigure]:
     """Yields the forest plot of the coefficients in a model's ``table``. Ratios are drawn on a logarithmic axis."""
-    rows = effects(model)
+    rows = ModelTerms(model).effects()
     if not rows:
         return
-    lines = list(_forest_lines(model))
+    lines = list(_forest_lines(words, model))
     title = f"{ratio or 'coefficient'} (95% CI)"
     bottom = LINE * (len(lines) + 1)
     x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
     body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), *axis]
-    for at, row in enumerate(lines):
+    for at, (name, row) in enumerate(lines):
         y = LINE * (at + 1.5)
-        name = term(words, row["term"])
         body.append(text(0, y + 4, name, "start", "ink"))
-        if row.get("estimate") is None:
-            body.append(text(WIDE - 90, y + 4, HIDDEN if "estimate" in row else "reference", "end", "ink"))
+        if row is None or row["estimate"] is None:
+            body.append(text(WIDE - 90, y + 4, HIDDEN if row else "reference", "end", "ink"))
             continue
         body += [
             line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
             box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
-            text(WIDE - 90, y + 4, effect(row, ratio), "end", "ink"),
+            text(WIDE - 90, y + 4, str(write_effect(row, ratio)), "end", "ink"),
             text(WIDE - RIGHT, y + 4, words.p(row["p"]), "end", "ink"),
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
@@ -153,14 +156,16 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
     yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
 
 
-def _forest_lines(model: Json) -> Iterator[Json]:
-    """Yields the effects, also the hidden ones. A column's reference level, which has only a ``term``, comes first."""
+def _forest_lines(words: Wording, model: Json) -> Iterator[tuple[str, Json | None]]:
+    """Yields the effects with their labels, also the hidden ones. A column's reference level, as None, comes first."""
+    terms = ModelTerms(model)
     references = dict(model["references"])
-    for row in effects(model, with_hidden=True):
-        column, is_contrast, level = row["term"].partition("[T.")
-        if is_contrast and column in references and "]:" not in level:
-            yield {"term": f"{column}[{references.pop(column)}]"}
-        yield row
+    for row in terms.effects(with_hidden=True):
+        first, *others = terms.match(row["term"])
+        if first.is_contrast and not others and first.factor.column in references:
+            reference = NamePart(first.factor, str(references.pop(first.factor.column)))
+            yield label_part(words, reference), None
+        yield terms.label(words, row["term"]), row
 
 
 def effect_axis(

@@ -2,22 +2,13 @@
 
 from __future__ import annotations
 
-import math
-import re
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import (
-    THROUGH,
-    confidence_limit,
-    error_slack,
-    lower_bound,
-    percent,
-    place_of,
-    true_digits,
-    upper_bound,
-    within,
-)
-from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_is, trimmed
+from umbel.analytics.report.digits import at_place, lower_bound, max_distance, place_of, trimmed, upper_bound
+from umbel.analytics.report.effects import bound_exact_p, is_rounded, write_coefficient_and_error, write_effect
+from umbel.analytics.report.rounded_cells import Cell, RoundedCell
+from umbel.analytics.report.terms import ModelTerms
+from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_is
 
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
@@ -26,113 +17,56 @@ COX = "Cox model"
 NOT_REACHED = "NR"
 MOST_FEATURES = 20
 HYPOTHESES = {"AllZero": "all coefficients are 0", "Linear": "the spline is linear"}
-
-
-def term(words: Wording, name: str) -> str:
-    """Returns ``sex[T.male]`` as ``sex: male``, with the columns' labels."""
-    parts = re.findall(r"([^:\[]+)(?:\[(?:T\.)?(.*?)\](?=:|$))?", name)
-    return " \N{MULTIPLICATION SIGN} ".join(
-        words.label(name) + (f": {level}" if level else "") for name, level in parts
-    )
-
-
-def effect(row: Json, ratio: str | None) -> str:
-    """Writes an estimate with its interval, with enough decimals to tell the ends apart."""
-    values = [row[key] for key in ("estimate", "low", "high")]
-    if row["estimate"] is None:
-        return HIDDEN
-    if ratio and max(map(abs, values)) > 700:
-        return ABSENT
-    if row.get("step") and row["low"] < row["high"]:
-        return _rounded_effect(row, ratio)
-    estimate, low, high = map(math.exp, values) if ratio else values
-    scale = min(10 * (high - low), low if ratio else max(abs(low), abs(high)))
-    # An end that is tiny beside the other one must still show on which side of 0 it lies.
-    ends = [number(end, 10 * end if 0 < 100 * abs(end) < scale else scale) for end in (low, high)]
-    return f"{number(estimate, scale)} ({ends[0]} to {ends[1]})"
-
-
-def _rounded_effect(row: Json, ratio: str | None) -> str:
-    """The last digit is worth at most a standard error, and a ratio below 10 keeps a decimal."""
-    slack = row["step"] / 2
-    values = [row["estimate"], row["estimate"] - slack, row["estimate"] + slack, row["low"], row["high"]]
-    estimate, least, most, low, high = map(math.exp, values) if ratio else values
-    coarsest = (high - low) / 4
-    if ratio:
-        coarsest = min(coarsest, estimate, max(0.1, estimate / 10))
-    written, place = true_digits(estimate, least, most, coarsest)
-    nulls = (0, 1) if ratio else (0,)
-    limits = " to ".join(confidence_limit(limit, place, *nulls) for limit in (low, high))
-    return f"{written} ({limits})"
-
-
-def _coefficient_and_error(row: Json) -> list[str]:
-    error = row["standardError"]
-    if not row.get("step"):
-        return [number(row["estimate"]), number(error)]
-    coefficient = within(row["estimate"], row["step"] / 2, coarsest=error)
-    return [coefficient, within(error, error_slack(error, row["step"]), coarsest=error / 3)]
-
-
-def effects(model: Json, *, with_hidden: bool = False) -> list[Json]:
-    """Returns the rows of a model that can be read as effects. The coefficients of a spline's basis cannot."""
-    return [row for row in _rows(model) if _is_effect(row) and (with_hidden or row["estimate"] is not None)]
-
-
-def _is_effect(row: Json) -> bool:
-    return row["term"] != "Intercept" and not re.search(r"(^|:)spline\(", row["term"])
-
-
-def _rows(model: Json) -> Iterator[Json]:
-    """Yields the coefficients, with the effects at a spline's knots in place of its basis if it has them."""
-    splines = {name: spline for spline in model.get("splines", ()) if spline["effects"] for name in spline["basis"]}
-    for row in model["coefficients"]:
-        spline = splines.get(row["term"])
-        if spline is None:
-            yield row
-        elif row["term"] == spline["basis"][0]:
-            for knot in spline["effects"]:
-                yield knot | {"term": f"{knot['term']}[{knot['at']:.12g} vs {spline['reference']:.12g}]"}
+MEASURES = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
+SIGNIFICANT = 0.05
 
 
 def _fit(words: Wording, model: Json) -> Iterator[str]:
     """Yields the notes on a model's fit, and on what is suppressed of it."""
-    names = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
-    shown = [f"{name} {_measure(words, model, key)}" for key, name in names.items() if model.get(key) is not None]
+    shown = [f"{MEASURES[key]} {cell}" for key, cell in _measures(words, model).items()]
     if shown:
-        yield f"{', '.join(shown)}.".replace(THROUGH, " to ")
+        yield f"{', '.join(shown)}."
     if model.get("aucMaxError", 0) > 0.01 and not words.is_rounded:
         yield f"The AUC is computed from groups of rows, and can be off by up to {model['aucMaxError']}."
-    names["covariance"] = "the covariance matrix"
+    names = MEASURES | {"covariance": "the covariance matrix"}
     hidden = [name for key, name in names.items() if key in model and model[key] is None]
     if hidden:
         yield f"Suppressed to protect fewer than {words.least} rows: {', '.join(hidden)}."
 
 
-def _measure(words: Wording, model: Json, key: str) -> str:
-    if words.is_rounded and key == "aic":
-        return within(model[key], 5, coarsest=10)
-    if words.is_rounded:
-        return within(model[key], model.get(f"{key}MaxError", 0.005), coarsest=0.1)
-    return format(model[key], {"rSquared": ".3f", "auc": ".2f", "aic": ",.1f"}[key])
+def _measures(words: Wording, model: Json) -> dict[str, Cell]:
+    """Returns the measures of fit that the model has, by their keys."""
+    cells: dict[str, Cell] = {}
+    for key, name in MEASURES.items():
+        value = model.get(key)
+        if value is None:
+            continue
+        if words.is_rounded:
+            place, slack = (0, 5) if key == "aic" else (-2, model.get(f"{key}MaxError", 0.005))
+            max_error = max_distance(value, place, value - slack, value + slack)
+            cells[key] = RoundedCell(at_place(value, place), max_error, f"the {name}")
+        else:
+            cells[key] = format(value, {"rSquared": ".3f", "auc": ".2f", "aic": ",.1f"}[key])
+    return cells
 
 
 def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
-    rows = [
+    terms = ModelTerms(model)
+    rows: list[list[Cell]] = [
         [
-            term(words, test["term"]),
+            terms.label(words, test["term"]),
             HYPOTHESES[test["hypothesis"]],
             words.statistic(test),
             str(test["degreesOfFreedom"]),
-            _range_of_p(words, test),
+            _p_of_test(words, test),
         ]
         for test in model.get("jointTests", ())
     ]
     if words.is_rounded:  # a term with a hidden coefficient has no test
-        rows = [[HIDDEN if cell == ABSENT else cell for cell in row] if row[-1] == ABSENT else row for row in rows]
+        rows = [[HIDDEN if cell == ABSENT else cell for cell in row] for row in rows]
     if rows:
         head = ["", "null hypothesis", words.chi_squared, "df", "p"]
-        yield ReportTable("Joint Wald tests", head, rows, list(words.signs(rows)))
+        yield ReportTable.from_cells("Joint Wald tests", head, rows, list(words.signs(rows)))
 
 
 def weighting(words: Wording, model: Json) -> Iterator[str]:
@@ -151,37 +85,71 @@ def weighting(words: Wording, model: Json) -> Iterator[str]:
 
 
 def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, notes: list[str]) -> ReportTable:
+    terms = ModelTerms(model)
     head = ["", "coefficient", "SE", f"{ratio or 'estimate'} (95% CI)", "p"]
-    rows = [
-        [
-            term(words, row["term"]),
-            *_coefficient_and_error(row),
-            "" if ratio and not _is_effect(row) else effect(row, ratio),
-            words.p(row["p"]),
-        ]
-        if row["estimate"] is not None
-        else [term(words, row["term"]), *[HIDDEN] * 4]
-        for row in _rows(model)
-    ]
+    rows: list[list[Cell]] = []
+    for row in terms.rows():
+        label = terms.label(words, row["term"])
+        if row["estimate"] is None:
+            rows.append([label, *[HIDDEN] * 4])
+        elif ratio and not terms.is_effect(row):
+            rows.append([label, *write_coefficient_and_error(row, None), "", _p_of_coefficient(words, row)])
+        else:
+            effect = write_effect(row, ratio)
+            rows.append([label, *write_coefficient_and_error(row, ratio), effect, _p_of_coefficient(words, row)])
     notes = [*notes, *words.signs(rows)]
     if ratio and any(HIDDEN in row[1:] for row in rows):
         notes.append("That includes separation by a level: if its rows all have the same outcome, no estimate exists.")
-    if "inference" in words.result and any(
-        row.get("step") and row["step"] > row["standardError"] / 4 and 0.01 < row["p"] < 0.25 for row in _rows(model)
-    ):
-        notes.append("With so few rows or events, rounding can make p several times too small or too large.")
+    notes += _borderline_terms(words, terms)
     for spline in model.get("splines", ()):
         shown = (
             "its effects at the knots" if spline["effects"] else "the coefficients of its basis, which are no effects"
         )
-        notes = [*notes, f"{term(words, spline['term'])} is shown by {shown}."]
+        notes = [*notes, f"{terms.label(words, spline['term'])} is shown by {shown}."]
     references = ", ".join(f"{words.label(name)} = {level}" for name, level in model["references"].items())
     if references:
         notes = [*notes, f"Reference levels: {references}."]
     if not ratio:
         head = [head[0], "coefficient (95% CI)", "SE", "p"]
         rows = [[row[0], row[3], row[2], row[4]] for row in rows]
-    return ReportTable(title, head, rows, [*notes, "Wald tests and intervals.", *_fit(words, model)])
+    notes += ["Wald tests and intervals.", *_fit(words, model)]
+    return ReportTable.from_cells(title, head, rows, notes, in_notes=list(_measures(words, model).values()))
+
+
+def _has_rounded_p(words: Wording, row: Json) -> bool:
+    """The p of Umbel 0.4 is itself a bound."""
+    return is_rounded(row) and "inference" in words.result
+
+
+def _p_of_coefficient(words: Wording, row: Json) -> Cell:
+    return _p_cell(words, row["p"], *bound_exact_p(row)) if _has_rounded_p(words, row) else words.p(row["p"])
+
+
+def _p_of_test(words: Wording, test: Json) -> Cell:
+    if "pAtLeast" not in test:
+        return words.p(test["p"])
+    return _p_cell(words, test["p"], test["pAtLeast"], test["pAtMost"], "a p-value")
+
+
+def _p_cell(words: Wording, p: float, low: float, high: float, kind: str = "") -> RoundedCell:
+    text = words.p(p)
+    written = float(text.lstrip("<>"))
+    # "<0.001" is wrong only by what can lie above it, and ">0.9" by what can lie below.
+    below = 0 if text.startswith("<") else written - low
+    above = 0 if text.startswith(">") else high - written
+    return RoundedCell(text, max(0, below, above), kind)
+
+
+def _borderline_terms(words: Wording, terms: ModelTerms) -> Iterator[str]:
+    """Yields a note for each effect whose significance the rounding may have decided."""
+    for row in terms.effects():
+        if _has_rounded_p(words, row):
+            low, high = bound_exact_p(row)
+            if low < SIGNIFICANT < high:
+                least = lower_bound(low, place_of(low))
+                most = trimmed(upper_bound(high, place_of(high) - 1))
+                label = terms.label(words, row["term"])
+                yield f"{label} is borderline: without rounding, its p lies between {least} and {most}."
 
 
 def glm(words: Wording, step: Json) -> Iterator[ReportTable]:
@@ -205,15 +173,20 @@ def about_curves(words: Wording, step: Json) -> Iterator[str]:
         yield f"{weighted}." + (" Intervals and the test use robust variances." if not step.get("repeated") else "")
     elif step["cox"] and step["cox"].get("weights"):
         yield "The curves and the log-rank test are not weighted; only the Cox model is."
+    for curve in step["curves"]:
+        if "endsEarlyAt" in curve:
+            name = f" of {words.group(step['by'], curve['level'])}" if step["by"] else ""
+            reason = "Later, rounding would outweigh the sampling error."
+            yield f"The curve{name} ends at {curve['endsEarlyAt']:.12g}. {reason}"
 
 
 def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
-    rows = [
+    rows: list[list[Cell]] = [
         [
             words.group(step["by"], curve["level"]),
             count(curve["rows"]),
             count(curve["events"]),
-            *_median(curve),
+            *_median(words, step, curve),
         ]
         for curve in step["curves"]
     ]
@@ -229,13 +202,13 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
             f"Medians and their limits are rounded to multiples of {step['interval']:g}, the step's `interval`. "
             "They are those of the exact curve, so the drawn band can cross 50% elsewhere."
         )
-    if any(" to " in row[3] for row in rows):
+    if any(" to " in str(row[3]) for row in rows):
         notes.append("A median that is given as a range contains the median of the exact times.")
     notes += about_curves(words, step)
     if step["crowded"]:
         remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
         notes.append(f"Many of the events fall into one interval. {remedy}")
-    if any(NOT_REACHED in cell for row in rows for cell in row[3:]):
+    if any(NOT_REACHED in str(cell) for row in rows for cell in row[3:]):
         notes.append(
             f"{NOT_REACHED}: not reached"
             + (f" while {words.least} {words.unit} remain at risk" if words.least > 1 else "")
@@ -246,7 +219,7 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         statistic = "" if words.is_rounded else f"chi-squared {words.statistic(test)}, "
         p = p_is(words.p(test["p"]))
         notes.append(f"Log-rank test: {statistic}{test['degreesOfFreedom']} df, {p}.")
-    yield ReportTable(
+    yield ReportTable.from_cells(
         "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}", "95% CI"], rows, notes
     )
     yield from _survival_at_times(words, step)
@@ -263,34 +236,24 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
 
 
 def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
-    rows = [
-        [
-            term(words, test["term"]),
-            *([HIDDEN] * 2 if test["p"] is None else [words.statistic(test), _range_of_p(words, test)]),
-        ]
-        for test in cox.get("proportionalHazards", ())
-    ]
+    terms = ModelTerms(cox)
+    rows: list[list[Cell]] = []
+    for test in cox.get("proportionalHazards", ()):
+        cells: list[Cell] = [HIDDEN] * 2 if test["p"] is None else [words.statistic(test), _p_of_test(words, test)]
+        rows.append([terms.label(words, test["term"]), *cells])
     if rows:
         note = (
-            "A small p means that the hazard ratio changes with time; the exact p lies in the given range. This is "
-            "Grambsch and Therneau's approximate test of the scaled Schoenfeld residuals against untransformed time, "
-            "with 1 df. R's cox.zph does another test, and can find a change that this one misses."
+            "A small p means that the hazard ratio changes with time. This is Grambsch and Therneau's approximate test "
+            "of the scaled Schoenfeld residuals against untransformed time, with 1 df. R's cox.zph does another test, "
+            "and can find a change that this one misses."
         )
+        if "inference" in words.result:
+            note += " Each p is the least that the rounding allows, so 0.05 means that the exact one is no smaller."
         head = ["", words.chi_squared, "p"]
-        yield ReportTable("Test of proportional hazards", head, rows, [note, *words.signs(rows)])
+        yield ReportTable.from_cells("Test of proportional hazards", head, rows, [note, *words.signs(rows)])
 
 
-def _range_of_p(words: Wording, test: Json) -> str:
-    """The upper end belongs to the statistic's lower bound, which is printed beside it."""
-    if "pAtLeast" not in test:
-        return words.p(test["p"])
-    low = test["pAtLeast"]
-    high = max(0.001, test["pAtMost"])
-    at_most = trimmed(upper_bound(high, place_of(high)))
-    return f"<{at_most}" if low < 0.001 else f"{lower_bound(low, place_of(low))} to {at_most}"
-
-
-def _median(curve: Json) -> tuple[str, str]:
+def _median(words: Wording, step: Json, curve: Json) -> tuple[Cell, str]:
     """Writes the median and its confidence interval, which the results of Umbel 0.2 lack."""
     if curve["rows"] is None:
         return HIDDEN, HIDDEN
@@ -299,19 +262,32 @@ def _median(curve: Json) -> tuple[str, str]:
         ends = [NOT_REACHED if curve[key] is None else f"{curve[key]:.12g}" for key in keys if key in curve]
         return " to ".join(dict.fromkeys(ends)) or ABSENT
 
-    return span("medianAtLeast", "median"), span("medianLow", "medianHigh")
+    median: Cell = span("medianAtLeast", "median")
+    if words.is_rounded and curve["median"] is not None:
+        median = RoundedCell(str(median), step["interval"] / 2, "a median")
+    return median, span("medianLow", "medianHigh")
 
 
-def survival_at(entry: Json) -> str:
+def survival_at(entry: Json) -> Cell:
     if "maxError" in entry:
-        estimate = percent(entry["survival"], entry["maxError"])
-        if entry["low"] == entry["high"]:  # there is no band, or no event yet
-            return estimate
-        place = 0 if entry["high"] - entry["low"] > 0.04 else -1
-        low, high = (confidence_limit(100 * entry[end], place, 0, 100) for end in ("low", "high"))
-        return f"{estimate} ({low}% to {high}%)"
+        return _rounded_survival(entry)
     limits = "" if entry["low"] is None else " ({low:.1%} to {high:.1%})".format(**entry)
     return f"{entry['survival']:.1%}{limits}"
+
+
+def _rounded_survival(entry: Json) -> RoundedCell:
+    """Writes whole percentages, unless they would blur a narrow interval, or read as none or all."""
+    percent = 100 * entry["survival"]
+    has_interval = entry["low"] != entry["high"]  # else there is no band, or no event yet
+    is_narrow = has_interval and entry["high"] - entry["low"] < 0.02
+    is_extreme = 0 < percent < 100 and round(percent) in (0, 100)
+    place = -1 if is_narrow or is_extreme else 0
+    text = f"{at_place(percent, place)}%"
+    if has_interval:
+        text += f" ({at_place(100 * entry['low'], place)}% to {at_place(100 * entry['high'], place)}%)"
+    slack = 100 * entry["maxError"]
+    max_error = max_distance(percent, place, max(0, percent - slack), min(100, percent + slack))
+    return RoundedCell(text, max_error, "survival", f"at {entry['time']:.12g}", " points")
 
 
 def at_risk(entry: Json) -> str:
@@ -319,20 +295,33 @@ def at_risk(entry: Json) -> str:
 
 
 def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
-    rows = []
-    for curve in step["curves"]:
-        if curve["rows"] and curve.get("times"):  # the results of Umbel 0.2 have no times
-            rows.append([words.group(step["by"], curve["level"]), "", ""])
-            for entry in curve["times"]:
-                estimate = (
-                    survival_at(entry) if entry["survival"] is not None else HIDDEN if words.least > 1 else ABSENT
-                )
-                rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
-    if rows:
-        notes = ["At risk are the rows whose time is later.", *about_curves(words, step), *words.signs(rows)]
-        yield ReportTable(
-            "Survival at fixed times", [words.label(step["time"]), "survival (95% CI)", "at risk"], rows, notes
+    curves = [curve for curve in step["curves"] if curve["rows"] and curve.get("times")]  # Umbel 0.2 had no times
+    if not curves:
+        return
+    rows: list[list[Cell]] = []
+    for curve in curves:
+        rows.append([words.group(step["by"], curve["level"]), "", ""])
+        for entry in curve["times"]:
+            if entry["survival"] is not None:
+                estimate = survival_at(entry)
+            elif words.least > 1 and entry["time"] <= curve.get("endsEarlyAt", entry["time"]):
+                estimate = HIDDEN
+            else:
+                estimate = ABSENT
+            rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
+    notes = ["At risk are the rows whose time is later.", *about_curves(words, step), *words.signs(rows)]
+    if any(_may_hide_late_events(entry) for curve in curves for entry in curve["times"]):
+        notes.append(
+            "An interval changes only where its curve drops. Rounding can hide up to four later events, which count "
+            "for much if few are at risk."
         )
+    head = [words.label(step["time"]), "survival (95% CI)", "at risk"]
+    yield ReportTable.from_cells("Survival at fixed times", head, rows, notes)
+
+
+def _may_hide_late_events(entry: Json) -> bool:
+    """Whether the worst case of the rounding is larger than the whole interval."""
+    return entry["low"] is not None and entry.get("maxError", 0) > entry["high"] - entry["low"]
 
 
 def trees(words: Wording, step: Json) -> Iterator[ReportTable]:

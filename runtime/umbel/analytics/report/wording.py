@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
-from umbel.analytics.report.digits import THROUGH, lower_bound, percent, rounded_p, upper_bound
+from umbel.analytics.report.digits import lower_bound, rounded_p, upper_bound
+from umbel.analytics.report.rounded_cells import Cell, describe_rounding, max_error_columns, percent_cell
 
 Json = Mapping[str, Any]
 
@@ -21,7 +22,7 @@ ROUNDED = (
 CALIBRATED = "Intervals and p-values come from the rounded values, so a borderline result can fall either way."
 BOUNDED = "This result is from Umbel 0.4, whose intervals contain the exact ones, and whose p-values are upper bounds."
 FROM_ROUNDED = "Intervals and p-values come from rounded values."
-RANGES = f"a{THROUGH}b: rounding leaves the exact value between a and b. This is no confidence interval."
+COUNT_SLACK = 2  # how far rounding to five moves a count
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
 
 
@@ -29,13 +30,29 @@ HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Surviva
 class ReportTable:
     """A table of text, for the console and the report.
 
-    A row whose first cell begins with a space is indented under the row above it.
+    A row whose first cell begins with a space is indented under the row above it. ``max_errors`` has the columns
+    that only an export adds, each with its heading first.
     """
 
     title: str
     head: Sequence[str]
     rows: Sequence[Sequence[str]]
     notes: Sequence[str] = field(default_factory=list)
+    max_errors: Sequence[Sequence[str]] = ()
+
+    @classmethod
+    def from_cells(
+        cls,
+        title: str,
+        head: Sequence[str],
+        rows: Sequence[Sequence[Cell]],
+        notes: Sequence[str],
+        in_notes: Sequence[Cell] = (),
+    ) -> ReportTable:
+        """Adds what is known about the rounding of the cells, and of the estimates ``in_notes``."""
+        texts = [[str(cell) for cell in row] for row in rows]
+        cells = [cell for row in rows for cell in row]
+        return cls(title, head, texts, [*notes, *describe_rounding([*cells, *in_notes])], max_error_columns(head, rows))
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,19 +108,22 @@ class Wording:
         if not self.is_rounded or test["statistic"] is None:
             return number(test["statistic"])
         least = test.get("statisticAtLeast", test["statistic"])
-        if least < 0.1:  # "at least 0.0" says nothing
-            return ABSENT
         return lower_bound(least, -1 if least < 10 else 0)
 
-    def share(self, share: float, rows: int) -> str:
-        """Writes the percentage that ``rows`` are of a total. Rounding moves both by up to 2."""
+    def share(self, share: float, rows: int) -> Cell:
+        """Writes the percentage that ``rows`` are of a total."""
         if self.is_rounded:
-            error = 2 * (1 + share) / (rows / share - 2) if share else 0
-            return "<0.1%" if 0 < share + error < 0.001 else percent(share, error)
+            # At worst, rounding has lowered the count and raised the total. A count of 0 is exact.
+            max_error = COUNT_SLACK * (1 + share) / (rows / share - COUNT_SLACK) if share else 0
+            return percent_cell(share, max_error)
         return "<0.1%" if 0 < share < 0.0005 else f"{share:.1%}"
 
-    def count_of(self, value: int | None, total: int | None) -> str:
-        return f"{value:,} ({self.share(value / total, value)})" if value is not None and total else count(value)
+    def count_of(self, value: int | None, total: int | None) -> Cell:
+        if value is None or not total:
+            return count(value)
+        share = self.share(value / total, value)
+        text = f"{value:,} ({share})"
+        return text if isinstance(share, str) else replace(share, text=text)
 
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
@@ -206,11 +226,9 @@ class Wording:
             listed = "; ".join(names[:5]) + (f"; and {len(names) - 5} more" if len(names) > 5 else "")
             yield f"Withheld, since the job's results together could reveal fewer than {self.least} rows: {listed}."
 
-    def signs(self, rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    def signs(self, rows: Sequence[Sequence[Cell]]) -> Iterator[str]:
         """Explains the signs in a table's cells."""
-        cells = "".join(cell for row in rows for cell in row[1:])
-        if THROUGH in cells:
-            yield RANGES
+        cells = "".join(str(cell) for row in rows for cell in row[1:])
         if HIDDEN not in cells:
             return
         if self.is_rounded:
@@ -237,10 +255,6 @@ def number(value: float | None, scale: float | None = None) -> str:
     return f"{value:,.{max(0, 2 - math.floor(math.log10(size or 100)))}f}".replace(
         ",", "," if abs(value) >= 1e4 else ""
     )
-
-
-def trimmed(text: str) -> str:
-    return text.rstrip("0").rstrip(".") if "." in text and "e" not in text else text
 
 
 def p_is(written: str) -> str:

@@ -92,6 +92,18 @@ def _default_grid(grid: TimeGrid, last: int) -> TimeGrid:
     return TimeGrid(grid.unit, max(1, round(stride)), grid.exact)
 
 
+def _rounding_variance(drops: Counts, at_risk: Counts, greenwood: Floats) -> Floats:
+    """Returns what rounding adds to the variance of the curve's logarithm. It changes only where the curve drops."""
+    dropping = np.flatnonzero(drops)
+    # One more event at a drop lowers the logarithm by 1 / survivors.
+    per_event = 1 / np.maximum(at_risk - drops, 1)[dropping]
+    # An error in an earlier total only moves an event from one drop to the next.
+    moved = np.cumsum(np.diff(per_event, prepend=per_event[:1]) ** 2)
+    of_events = np.append(0, per_event**2 + moved)[np.cumsum(drops > 0)]
+    # One more row at risk raises the logarithm by Greenwood's sum.
+    return np.asarray(COUNT_VARIANCE * (of_events + greenwood**2), np.float64)
+
+
 class _Curve:
     """The estimate for one group, up to the moment ``last``, at which ``least`` persons are still followed.
 
@@ -115,16 +127,16 @@ class _Curve:
         self._estimate_from_rounded_totals()
 
     def _estimate_from_rounded_totals(self) -> None:
-        """Sets the survival, the variance of its logarithm, and how far the rounding can have moved it."""
+        """Sets the survival, the variance of its logarithm, how far the rounding can have moved it, and its end."""
         censored = self._counts[CENSORED]
         events = to_five(self._counts[EVENT].cumsum())
         drops = np.diff(events, prepend=0)
         uncensored = to_five(self._counts.sum() - censored.cumsum() + censored)
         at_risk = np.maximum(uncensored - events + drops, drops)
         self._survival, greenwood = product_limit(drops, at_risk)
-        # One more event lowers the logarithm by 1 / survivors. One more row at risk raises it by Greenwood's sum.
-        survivors = np.maximum(at_risk - drops, 1)
-        self._variance = COUNT_VARIANCE * (survivors**-2.0 + greenwood**2)
+        self._variance = _rounding_variance(drops, at_risk, greenwood)
+        outweighed = np.flatnonzero(self._variance > greenwood)
+        self._first_outweighed = outweighed[0] if len(outweighed) else math.inf
         if self._robust is None:
             self._variance += greenwood
         else:
@@ -132,6 +144,7 @@ class _Curve:
             for at, end in itertools.pairwise([*np.flatnonzero(drops[: self.last + 1]), self.last + 1]):
                 error = rounded_error(math.sqrt(self._robust[at:end].max()), max(1, self._events[1, at]))
                 self._variance[at:end] += error**2
+        # Unlike the variance, the worst case grows along a flat stretch: rounding may hide four events at its end.
         drop_per_event = np.maximum.accumulate(np.append(1, self._survival[:-1]) / np.maximum(at_risk, 1))
         self._max_error = COUNT_STEP / 2 * (2 * drop_per_event - self._survival * drop_per_event[0])
 
@@ -142,19 +155,25 @@ class _Curve:
         moments = sorted({*range(grid.stride, self.last + 1, grid.stride), *tabled})
         medians = self._median(grid)
         points = {moment: self._at(grid, moment, medians["median"]) for moment in moments}
-        return {
+        curve = {
             "rows": rows,
             "events": rounded_counts(self._events[:, -1], self._least),
             **medians,
             "points": [point for point in points.values() if point["survival"] is not None],
             "times": [points[moment] for moment in tabled],
         }
+        # The end is a time of the grid, since the moment of the next drop would be that of one event.
+        if curve["points"] and any(self._first_outweighed <= moment <= self.last for moment in moments):
+            curve["endsEarlyAt"] = curve["points"][-1]["time"]
+        return curve
 
     def _at(self, grid: TimeGrid, moment: int, median: float | None) -> dict[str, Any]:
         point: dict[str, Any] = {"time": grid.time(moment), **UNKNOWN, "atRisk": None}
         if moment > self.last:
             return point
         point["atRisk"] = rounded_counts(self._remaining[:, moment], self._least)
+        if moment >= self._first_outweighed:
+            return point
         events = rounded_counts(self._events[:, moment], self._least)
         survival = self._survival[moment]
         if events is None or (events and survival == 1):  # small weights can round to no event at all
@@ -168,10 +187,7 @@ class _Curve:
         values = {"survival": survival, "maxError": self._max_error[moment] + 10**-DECIMALS if events else 0}
         if self._has_band:
             low, high = band(survival, self._variance[moment])
-            values |= {
-                "low": low,
-                "high": float(high) or min(1, values["maxError"]),
-            }  # a few survivors can round to none
+            values |= {"low": low, "high": high}
         return point | {key: round(float(value), DECIMALS) for key, value in values.items()}
 
     def _median(self, grid: TimeGrid) -> dict[str, float | None]:
