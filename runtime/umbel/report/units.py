@@ -25,6 +25,30 @@ def in_seconds(seconds: float) -> str:
     return f"{seconds:.2g} s" if seconds < 1 else f"{seconds:.3g} s"
 
 
+def as_duration(seconds: float) -> str:
+    """Returns a time in its two largest units, like ``2 h 59 min``, for somebody who waits."""
+    rest = max(0, round(seconds))
+    parts: list[tuple[int, str]] = []
+    for size, unit in (*TIMES, (1, "s")):
+        count, rest = divmod(rest, size)
+        if count or parts:
+            parts.append((count, unit))
+    return " ".join(f"{count} {unit}" for count, unit in parts[:2] if count) or "0 s"
+
+
+def describe_times_left(to_deadline: float | None, to_end: float | None, *, may_end_early: bool) -> str:
+    """Returns what is known of the seconds until the round's deadline and the job's expected end; "" if nothing.
+
+    ``may_end_early``: a script or ``stopWhen`` may end the job before ``rounds.total``.
+    """
+    parts = []
+    if to_deadline is not None:
+        parts.append(f"deadline in {as_duration(to_deadline)}")
+    if to_end is not None:
+        parts.append(f"job expected to end in {as_duration(to_end)}{' at the latest' if may_end_early else ''}")
+    return ", ".join(parts)
+
+
 def in_percent(part: float) -> str:
     return f"{100 * part:.2g}%"
 

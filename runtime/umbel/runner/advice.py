@@ -72,6 +72,7 @@ class AdvisingPresenter:
         self._rounds = NewRounds(told)
         self._lines = 0
         self._once: set[str] = set()
+        self._warnings: dict[str, str] = {}  # as they were said, by kind
         self._clock = clock
         self._waiting_since: float | None = None
 
@@ -82,8 +83,7 @@ class AdvisingPresenter:
         self._tell(self._silos.new())
         self._inner.show(status)
         self._tell(self._missing(status))
-        for warning in filter(self._is_new, status.warnings):
-            self._inner.note(warning)
+        self._tell_warnings(status)
         if self._waits_long(status) and self._is_new(status.reason) and self._is_new(status.message):
             self._inner.note(f"no {self._awaited} can open yet: {status.message}")
 
@@ -98,6 +98,15 @@ class AdvisingPresenter:
                 self._inner.note(line)
             elif self._lines == MOST + 1:
                 self._inner.note("there are more notices in the silos' logs")
+
+    def _tell_warnings(self, status: Status) -> None:
+        """Says a warning whenever it appears. Its numbers may change while it lasts, so only the end repeats it."""
+        has_ended = status.phase in ("Complete", "Failed")
+        self._warnings = {kind: text for kind, text in self._warnings.items() if kind in status.warnings}
+        for kind, text in status.warnings.items():
+            if kind not in self._warnings or (has_ended and self._warnings[kind] != text):
+                self._warnings[kind] = text
+                self._inner.note(text)
 
     def _missing(self, status: Status) -> Iterator[str]:
         for record in self._rounds.new(status):

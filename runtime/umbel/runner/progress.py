@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 import click
@@ -20,6 +21,7 @@ from umbel.runner.status import Status
 
 ROUNDS_SHOWN = 8
 STEP_SECONDS = 2.0
+LONG_SECONDS = 60.0  # a training or evaluation that takes longer gets a line of its own
 NOTHING = (-1, 0)  # comes before every (round, attempt)
 
 
@@ -51,18 +53,28 @@ class QuietPresenter:
 
 
 class PlainPresenter(QuietPresenter):
-    """A presenter that shows a line for each round that has ended.
+    """A presenter that shows a line for each round that has ended, and a message while a long one is open.
 
     Args:
         told: The round and the attempt that were shown last before the run was resumed.
     """
 
-    def __init__(self, told: tuple[int, int] = NOTHING) -> None:
+    def __init__(self, told: tuple[int, int] = NOTHING, clock: Callable[[], float] = time.monotonic) -> None:
         self._rounds = NewRounds(told)
+        self._clock = clock
+        self._open_step = (0, 0, "")  # round, attempt and phase
+        self._message_due = math.inf
 
     def show(self, status: Status) -> None:
         for record in self._rounds.new(status):
             click.echo(line(record, status))
+        step = (status.round, status.attempt, status.phase)
+        if step != self._open_step:
+            self._open_step = step
+            self._message_due = self._clock() + LONG_SECONDS
+        if status.deadline is not None and self._clock() >= self._message_due:
+            self._message_due = math.inf
+            self.note(f"{status.phase.lower()} in round {status.round}: {status.times_left}")
 
 
 class ProgramPresenter(QuietPresenter):
@@ -100,7 +112,7 @@ def line(record: Record, status: Status) -> str:
     """Returns a line like ``round 3/20   10/10 updates   loss 0.31   accuracy 0.94``."""
     parts = [
         f"round {record.round}/{status.total}",
-        f"{_updates(record)} updates{_cut_short(record)}",
+        f"{_updates(record)} updates{_shortfalls(record)}",
         *(f"{name} {value:.4g}{_noise(record, name)}" for name, value in labelled(record).items()),
         *incomplete(record),
     ]
@@ -110,13 +122,14 @@ def line(record: Record, status: Status) -> str:
 
 
 def _updates(record: Record) -> str:
-    """Returns how many of the invited members have sent an update that counts."""
-    return f"{record.counts.get('full', 0) + record.counts.get('partial', 0)}/{record.invited}"
+    """Returns how many members have sent an update that counts, of those that should have."""
+    return f"{record.counts.get('full', 0) + record.counts.get('partial', 0)}/{record.invited + record.absent}"
 
 
-def _cut_short(record: Record) -> str:
-    partial = record.counts.get("partial", 0)
-    return f" ({partial} cut short)" if partial else ""
+def _shortfalls(record: Record) -> str:
+    counts = {"cut short": record.counts.get("partial", 0), "absent": record.absent}
+    text = ", ".join(f"{count} {what}" for what, count in counts.items() if count)
+    return f" ({text})" if text else ""
 
 
 def _noise(record: Record, name: str) -> str:
@@ -161,12 +174,12 @@ def render(job: str, status: Status) -> RenderableType:
 def _head(job: str, status: Status) -> RenderableType:
     title = Text.assemble((job, "bold"), "  ", (status.phase, "cyan"), "  ", (status.message, "dim"))
     done = max((r.round for r in status.history if r.committed), default=0)
-    deadline = "–" if status.deadline is None else f"{max(0.0, status.deadline):.0f} s"
     bar = Table.grid(padding=(0, 2))
     total = status.round if status.phase == "Complete" else status.total
     bar.add_row(f"round {status.round}/{total}", ProgressBar(total=max(1, total), completed=done, width=40))
-    members = f"{status.connected}/{status.members} connected, {status.invited} invited, deadline in {deadline}"
-    return Group(title, bar, Text(members))
+    # How many updates are in is not shown, because that would publish when the slowest silo has sent its own.
+    members = f"{status.connected}/{status.members} connected, {status.invited} invited"
+    return Group(title, bar, Text(", ".join(filter(None, (members, status.times_left)))))
 
 
 def _table(status: Status) -> RenderableType:
@@ -179,7 +192,7 @@ def _table(status: Status) -> RenderableType:
         values = labelled(record)
         table.add_row(
             str(record.round) if record.committed else f"{record.round} abandoned",
-            _updates(record) + _cut_short(record),
+            _updates(record) + _shortfalls(record),
             f"{sum(record.seconds.values()):.1f}",
             *(f"{values[name]:.4f}{_noise(record, name)}" if name in values else "–" for name in names),
         )

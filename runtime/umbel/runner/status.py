@@ -12,6 +12,7 @@ import aiohttp
 
 from umbel.common import silo_rows
 from umbel.report import records
+from umbel.report.units import describe_times_left
 from umbel.wire.credentials import Credentials
 from umbel.wire.tls import client_context
 
@@ -33,6 +34,8 @@ class Status:
 
     Attributes:
         deadline: The seconds until the deadline of the open round. None while no round is open.
+        seconds_to_end: Until the job's expected end, at its measured pace. None until that is known.
+        warnings: The text of each warning, by its kind.
         best: The round, path, metric and value of the best model. It is empty if none is kept.
     """
 
@@ -52,12 +55,19 @@ class Status:
     history: tuple[records.Record, ...] = ()
     best: Mapping[str, Any] = field(default_factory=dict)
     silos: tuple[silo_rows.SiloRow, ...] = ()
-    warnings: tuple[str, ...] = ()
+    warnings: Mapping[str, str] = field(default_factory=dict)
+    seconds_to_end: float | None = None
+    may_end_early: bool = False
+
+    @property
+    def times_left(self) -> str:
+        return describe_times_left(self.deadline, self.seconds_to_end, may_end_early=self.may_end_early)
 
 
 def parse(data: Mapping[str, Any]) -> Status:
     metrics = data.get("metrics") or {}
     deadline = data.get("secondsToDeadline")
+    to_end = data.get("secondsToEnd")
     return Status(
         phase=str(data.get("phase") or ""),
         reason=str(data.get("reason") or ""),
@@ -73,7 +83,9 @@ def parse(data: Mapping[str, Any]) -> Status:
         train=dict(metrics.get("train") or {}),
         evaluate=dict(metrics.get("evaluate") or {}),
         best=dict((data.get("model") or {}).get("best") or {}),
-        warnings=tuple((data.get("warnings") or {}).values()),
+        warnings=dict(data.get("warnings") or {}),
+        seconds_to_end=None if to_end is None else float(to_end),
+        may_end_early=bool(data.get("mayEndEarly")),
         history=tuple(records.parse(r) for r in data.get("history") or ()),
         silos=tuple(silo_rows.read_all(data)),
     )

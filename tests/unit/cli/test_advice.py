@@ -102,3 +102,14 @@ def test_a_metric_that_is_withheld_is_not_missing_in_silence(
     record = {"round": 1, "outcome": "Committed", "withheld": {"below_min_cohort": 1}}
     advising(tmp_path).show(said(history=[record]))
     assert "unless at least 3 silos with 11 examples" in capsys.readouterr().err
+
+
+def test_a_warning_is_said_whenever_it_appears_and_not_while_it_lasts(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    advice = advising(tmp_path)
+    for text in ("1 silo", "1 silo", "2 silos", None, "1 silo"):
+        advice.show(said(warnings={"SilosMissing": text} if text else {}))
+    for _ in range(2):
+        advice.show(said(phase="Complete", warnings={"SilosMissing": "in all"}))
+    assert capsys.readouterr().err.splitlines() == ["1 silo", "1 silo", "in all"]

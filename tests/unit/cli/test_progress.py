@@ -9,6 +9,7 @@ import pytest
 from rich.console import Console
 
 from umbel.report import records
+from umbel.report.units import as_duration
 from umbel.runner import progress, status
 
 
@@ -93,3 +94,44 @@ def test_a_status_before_the_first_round_is_shown_too() -> None:
     console = Console(file=io.StringIO(), width=120, color_system=None)
     console.print(progress.render("digits", status.parse({"phase": "Gathering", "secondsToDeadline": None})))
     assert "Gathering" in console.file.getvalue()  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (0, "0 s"),
+        (-3, "0 s"),
+        (59.6, "1 min"),
+        (90, "1 min 30 s"),
+        (10743, "2 h 59 min"),
+        (86459, "1 d"),
+        (795600, "9 d 5 h"),
+    ],
+)
+def test_a_duration_has_its_two_largest_units(seconds: float, text: str) -> None:
+    assert as_duration(seconds) == text
+
+
+def test_the_terminal_shows_the_deadline_and_the_expected_end() -> None:
+    console = Console(file=io.StringIO(), width=120, color_system=None)
+    console.print(progress.render("digits", said(secondsToDeadline=10743, secondsToEnd=795600)))
+    text = console.file.getvalue()  # type: ignore[attr-defined]
+    assert "9/10 connected, 10 invited, deadline in 2 h 59 min, job expected to end in 9 d 5 h" in text
+
+
+def test_the_total_of_a_job_that_may_end_early_is_only_a_limit() -> None:
+    now = said(secondsToDeadline=None, secondsToEnd=7200, mayEndEarly=True)
+    assert now.times_left == "job expected to end in 2 h at the latest"
+
+
+def test_without_a_terminal_only_a_long_round_says_its_deadline(capsys: pytest.CaptureFixture[str]) -> None:
+    clock = [0.0]
+    plain = progress.PlainPresenter(clock=lambda: clock[0])
+    for clock[0], number in ((0, 1), (59, 1), (60, 2), (119, 2), (120, 2), (900, 2)):
+        plain.show(said(round=number, secondsToDeadline=10743, secondsToEnd=86400))
+    assert capsys.readouterr() == ("", "training in round 2: deadline in 2 h 59 min, job expected to end in 1 d\n")
+
+
+def test_a_silo_that_was_absent_counts_in_the_line() -> None:
+    now = said(record(1, invited=4, full=3, partial=1, absent=1))
+    assert "   4/5 updates (1 cut short, 1 absent)   " in progress.line(now.history[0], now)

@@ -1,4 +1,4 @@
-"""The text of `umbel status`: how far a job is, whether it learns, what it waits for, and what to do. Pure.
+"""The text of `umbel status`: how far a job is, whether it learns, what it waits for, and what to do.
 
 It needs only the FederatedJob, which the job's author may read. Silos have written some of its text, so each line is
 reduced to printable characters.
@@ -6,15 +6,16 @@ reduced to printable characters.
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Iterator
 
 from umbel.common import silo_rows
 from umbel.common.failure import bounded
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
-from umbel.report.units import in_rounds
+from umbel.report.units import describe_times_left, in_rounds
 from umbel_operator.cli.overview import job_state
-from umbel_operator.conditions import MESSAGE_CHARACTERS, find
+from umbel_operator.conditions import MESSAGE_CHARACTERS, find, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.kube import Object
 
@@ -51,12 +52,28 @@ def headline(job: Object) -> str:
     return _printable(": ".join(filter(None, [state + progress, *why])))
 
 
-def lines(job: Object, *, all_silos: bool = False) -> Iterator[str]:
+def times_left(job: Object, now: float) -> str:
+    """Returns the time until the open round's deadline and the job's expected end, as far as they lie ahead."""
+    open_round = (job.get("status") or {}).get("round") or {}
+
+    def seconds_until(field: str) -> float | None:
+        left = seconds(open_round[field]) - now if field in open_round else 0.0
+        return left if left > 0 else None
+
+    spec = job["spec"]
+    may_end_early = bool(spec.get("app", {}).get("script") or spec.get("rounds", {}).get("stopWhen", {}).get("metric"))
+    return describe_times_left(seconds_until("deadline"), seconds_until("expectedEnd"), may_end_early=may_end_early)
+
+
+def lines(job: Object, *, now: float | None = None, all_silos: bool = False) -> Iterator[str]:
     meta = job["metadata"]
     status = job.get("status") or {}
     rows = (status.get("silos") or {}).get("rows") or []
     yield _labeled("job", f"{meta['namespace']}/{meta['name']}")
     yield _labeled("state", headline(job))
+    times = times_left(job, time.time() if now is None else now)
+    if times:
+        yield _labeled("time", times)
     yield from (_labeled("metric", line) for line in _learning(status))
     yield from (_labeled("updates", line) for line in _cut_short(status))
     privacy = status.get("privacy") or {}
@@ -80,7 +97,9 @@ def warnings(job: Object) -> Iterator[str]:
     for type_, bad in TROUBLES:
         found = find(conditions, type_)
         if found.get("status") == bad:
-            yield from map(_printable, found["message"].splitlines())
+            # A condition's message may be cut, and an older operator writes only that.
+            whole = status.get("warnings") if type_ == reasons.TRAINING_WARNING else None
+            yield from map(_printable, whole.values() if whole else found["message"].splitlines())
     server = find(conditions, reasons.SERVER_READY)
     if server.get("status") == "False" and server["reason"] not in ORDINARY:
         yield _printable(f"the server: {server['reason']}: {server['message']}")

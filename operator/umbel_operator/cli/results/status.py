@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 import click
@@ -48,10 +49,12 @@ async def _follow(kube: Kube, job: Object) -> Object:
     meta = job["metadata"]
     said = set[str]()
     while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
-        current = [job_screen.headline(job), *(f"warning: {warning}" for warning in job_screen.warnings(job))]
+        headline = job_screen.headline(job)
+        current = [headline, *(f"warning: {warning}" for warning in job_screen.warnings(job))]
         for line in current:
             if line not in said:
-                click.echo(line, err=True)
+                times = job_screen.times_left(job, time.time()) if line == headline else ""
+                click.echo(f"{line} ({times})" if times else line, err=True)
         said = set(current)
         await asyncio.sleep(LOOK_SECONDS)
         try:

@@ -1,0 +1,42 @@
+"""`umbel status` says how long a job still takes, and what it warns of."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from umbel_operator.cli.results import job_screen
+from umbel_operator.conditions import seconds
+
+NOON = seconds("2030-01-01T12:00:00Z")
+
+
+def screen(**status: Any) -> list[str]:
+    job = {"metadata": {"name": "trial", "namespace": "oncology"}, "spec": {}, "status": status}
+    return list(job_screen.lines(job, now=NOON))
+
+
+@pytest.mark.parametrize(
+    ("times", "shown"),
+    [
+        (
+            {"deadline": "2030-01-01T14:59:03Z", "expectedEnd": "2030-01-10T17:00:00Z"},
+            ["time     deadline in 2 h 59 min, job expected to end in 9 d 5 h"],
+        ),
+        (
+            {"deadline": "2030-01-01T11:59:00Z", "expectedEnd": "2030-01-01T12:01:30Z"},
+            ["time     job expected to end in 1 min 30 s"],
+        ),
+        ({}, []),
+    ],
+)
+def test_only_times_that_lie_ahead_are_shown(times: dict[str, str], shown: list[str]) -> None:
+    assert [line for line in screen(round=times) if line.startswith("time")] == shown
+
+
+@pytest.mark.parametrize(("whole", "shown"), [({"SilosMissing": "whole text"}, "whole text"), (None, "whole …")])
+def test_a_warning_comes_from_the_condition_only_if_the_status_lacks_it(whole: Any, shown: str) -> None:
+    condition = {"type": "TrainingWarning", "status": "True", "reason": "SilosMissing", "message": "whole …"}
+    lines = screen(conditions=[condition], warnings=whole)
+    assert [line for line in lines if line.startswith("warning")] == [f"warning  {shown}"]
