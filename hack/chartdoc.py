@@ -1,7 +1,7 @@
 """Writes the generated files of the charts. They are committed, because Helm reads them:
 
 - values.yaml and README.md from values.schema.json, which says every value, its default and what it is for;
-- in the schemas, umbel-silo's `site` from the agent's own model of a site file, umbel-hub's `alerts` from monitoring/;
+- in the schemas, umbel-silo's `site` from the agent's own model of a site file, and the `alerts` from monitoring/;
 - umbel-hub's CustomResourceDefinitions from crds/;
 - the version of the charts and of the operator's package from pyproject.toml.
 
@@ -15,7 +15,7 @@ import re
 import sys
 import textwrap
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -27,8 +27,8 @@ from umbel_operator.agent.settings.site import SiteFile
 ROOT = Path(__file__).parents[1]
 sys.path.append(str(ROOT / "monitoring"))
 
-from umbel_monitoring.alerts import GROUPS, RUNBOOKS  # noqa: E402
-from umbel_monitoring.rule import Alert  # noqa: E402
+from umbel_monitoring.alerts import GROUPS, RUNBOOKS, SILO_GROUPS  # noqa: E402
+from umbel_monitoring.rule import Alert, Group  # noqa: E402
 
 CHARTS = ROOT / "helm"
 WIDTH = 118
@@ -45,8 +45,7 @@ def files() -> dict[Path, str]:
         schema = json.loads((folder / "values.schema.json").read_text("utf-8"))
         if chart == "umbel-silo":
             schema["properties"]["site"] = site()
-        else:
-            schema["properties"]["alerts"] = alerts()
+        schema["properties"]["alerts"] = alerts(SILO_GROUPS if chart == "umbel-silo" else GROUPS)
         made[folder / "values.schema.json"] = json.dumps(schema, indent=2, ensure_ascii=False) + "\n"
         made[folder / "values.yaml"] = values(schema)
         text = (folder / "README.template.md").read_text("utf-8")
@@ -83,11 +82,11 @@ def site() -> Schema:
     return {**made, "description": told, "default": {}}
 
 
-def alerts() -> Schema:
+def alerts(groups: Sequence[Group]) -> Schema:
     """Returns the schema of the values that say whether and when each alert fires."""
     told = "What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added."
     made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": told}}
-    made |= {alert.key: _alert(alert) for group in GROUPS for alert in group.alerts}
+    made |= {alert.key: _alert(alert) for group in groups for alert in group.alerts}
     return _object(
         "The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.", made
     )

@@ -254,6 +254,13 @@ podMonitor:
   # Time between two scrapes.
   interval: "30s"
 
+# The alerts, as a PrometheusRule of Prometheus Operator.
+prometheusRule:
+  # Whether the chart creates the PrometheusRule. Its CustomResourceDefinition must be installed.
+  enabled: false
+  # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
+  labels: {}
+
 # The silo's Grafana dashboard, as a ConfigMap that Grafana's sidecar finds.
 dashboards:
   # Whether the chart creates the dashboard. One is enough for all silos that share a Grafana.
@@ -264,3 +271,18 @@ dashboards:
   annotations: {}
   # Namespace of the ConfigMaps. If empty, the release's namespace.
   namespace: ""
+
+# The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.
+alerts:
+  # What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added.
+  runbooks: "docs/runbooks/"
+  # UmbelClientLate: A client of this silo misses its deadlines.
+  clientLate:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "0m"
+    # Its label severity.
+    severity: "warning"
+    # Deadlines that a client has missed in a row.
+    rounds: 2

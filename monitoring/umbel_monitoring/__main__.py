@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from typing import Any
 
+from grafana_foundation_sdk.builders.dashboard import Dashboard
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 
 from umbel_monitoring import alerts, fleet, job_dashboard, rule, silo_dashboard
@@ -14,17 +17,27 @@ CHARTS = Path(__file__).parents[2] / "helm"
 
 def files() -> dict[str, str]:
     """Returns the content of each generated file, by its path in the folder of the charts."""
-    encoder = JSONEncoder(sort_keys=True, indent=2)
     dashboards = {
         f"umbel-hub/dashboards/{JOBS}.json": fleet.build(),
         f"umbel-hub/dashboards/{JOB}.json": job_dashboard.build(),
         f"umbel-silo/dashboards/{SILO}.json": silo_dashboard.build(),
     }
-    found = {name: encoder.encode(built.build()) + "\n" for name, built in dashboards.items()}
+    found = {name: _as_json(built) for name, built in dashboards.items()}
     head = "# Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.\n"
     found["umbel-hub/rules/umbel.yaml"] = head + rule.template(alerts.GROUPS)
     found["umbel-hub/rules/values.yaml"] = head + rule.commented(alerts.GROUPS)
+    found["umbel-silo/rules/umbel.yaml"] = head + rule.template(alerts.SILO_GROUPS)
     return found
+
+
+def _as_json(builder: Dashboard) -> str:
+    text = JSONEncoder().encode(builder.build())
+    return json.dumps(json.loads(text, object_hook=without_placement), sort_keys=True, indent=2) + "\n"
+
+
+def without_placement(part: dict[str, Any]) -> dict[str, Any]:
+    """The SDK gives every link this placement, with which Grafana 12 hides it in a menu."""
+    return {key: value for key, value in part.items() if (key, value) != ("placement", "inControlsMenu")}
 
 
 def main() -> None:

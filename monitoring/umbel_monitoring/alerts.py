@@ -17,6 +17,25 @@ REJECTED_RATIO = 0.2
 CERTIFICATES_END = (
     "fl_(federatedjob_certificate_earliest|silo_certificate_earliest|server_certificate)_expiry_timestamp_seconds"
 )
+SAME_JOB = "on (fl_namespace, fl_job)"
+
+
+def _rejected_share(window: str) -> str:
+    """Returns a query for the share of rejected updates. It has no value if no update was counted in the window."""
+    rejected = f"sum {PER_JOB} (increase(fl_client_updates_rejected_total[{window}]))"
+    accepted = f'sum {PER_JOB} (increase(fl_client_updates_total{{outcome=~"full|partial"}}[{window}]))'
+    return f"{rejected}\n  / ({rejected}\n  + {accepted}) >= 0"
+
+
+def _streak_lasts(metric: str, duration: str) -> str:
+    """Returns a query for the running jobs whose count of bad rounds in a row has been above 0 for so long. With rounds
+    of hours, the count alone reaches its threshold only when the job has failed, or days later."""
+    return (
+        f"min_over_time((max {PER_JOB} ({metric}))[{duration}:1m]) > 0\n"
+        f"  and max {PER_JOB} ({metric} offset {duration}) > 0\n"
+        f'  and max {PER_JOB} (fl_federatedjob_status_phase{{phase="Progressing"}}) == 1'
+    )
+
 
 ROUNDS = Group(
     "umbel-rounds",
@@ -42,18 +61,21 @@ time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
             name="UmbelRoundsAbandoned",
             key="roundsAbandoned",
             expr=f"""\
-max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row)
-  >= <<rounds>>
-unless {PER_JOB.replace("by", "on")}
+(
+  max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row) >= <<rounds>>
+  or max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row) > 0
+  and {_streak_lasts("fl_federatedjob_rounds_abandoned_in_a_row", "30m")}
+)
+unless {SAME_JOB}
   time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
             hold="0m",
             severity="critical",
             summary=f"{JOB} abandons its rounds",
-            description=f"{{{{ $value }}}} rounds of {JOB} in a row were abandoned; the model is not being updated.",
+            description=f"The model of {JOB} is not being updated. Attempts abandoned in a row: {{{{ $value }}}}.",
             parameters={
                 "rounds": (
                     3,
-                    "Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.",
+                    "Abandoned attempts in a row. One is enough if no round is committed in the next 30 minutes.",
                 ),
                 "endedSeconds": (3600, "How long the alert keeps firing after the job has ended."),
             },
@@ -62,23 +84,24 @@ unless {PER_JOB.replace("by", "on")}
             name="UmbelUpdatesRejected",
             key="updatesRejected",
             expr=f"""\
-sum {PER_JOB} (increase(fl_client_updates_rejected_total[<<window>>]))
-/
 (
-  sum {PER_JOB} (increase(fl_client_updates_rejected_total[<<window>>]))
-  + sum {PER_JOB} (increase(fl_client_updates_total{{outcome=~"full|partial"}}[<<window>>]))
+  {_rejected_share("<<window>>")}
+  or (
+  {_rejected_share("6h")}
+  or {_rejected_share("2d")}
+  ) and max {PER_JOB} (fl_job_round_timeout_seconds) > 3600
 )
   > <<ratio>>""",
             hold="5m",
             severity="warning",
             summary=f"{JOB} refuses many updates",
             description=(
-                f"{{{{ $value | humanizePercentage }}}} of the updates that reached {JOB} in the last <<window>> were "
-                "refused. fl_client_updates_rejected_total has the reasons."
+                f"{{{{ $value | humanizePercentage }}}} of the recent updates of {JOB} were refused. "
+                "fl_client_updates_rejected_total has the reasons."
             ),
             parameters={
                 "ratio": (REJECTED_RATIO, "The share of rejected updates among all that arrived."),
-                "window": ("1h", "The time over which they are counted; longer than a round."),
+                "window": ("1h", "The time over which they are counted. For longer rounds it grows, up to two days."),
             },
         ),
         Alert(
@@ -98,7 +121,7 @@ max by (fl_namespace, fl_job, reason) (
             key="siloFailing",
             expr=f"""\
 max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
-unless {PER_JOB.replace("by", "on")}
+unless {SAME_JOB}
   time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
             hold="5m",
             severity="warning",
@@ -110,6 +133,20 @@ unless {PER_JOB.replace("by", "on")}
             parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has ended.")},
         ),
         Alert(
+            name="UmbelSilosMissing",
+            key="silosMissing",
+            expr="max by (fl_namespace, fl_job, phase) (fl_job_rounds_missing_silos_in_a_row)\n  >= <<rounds>>",
+            hold="0m",
+            severity="warning",
+            summary=f"Silos of {JOB} miss their rounds",
+            description=(
+                f"In {{{{ $value }}}} rounds of {JOB} in a row, a silo did not {{{{ $labels.phase }}}} in time. It is "
+                "too slow, or absent."
+            ),
+            parameters={"rounds": (2, "Rounds in a row that lack a silo's update, or its evaluation.")},
+        ),
+        # Rounds that wait for silos leave the checkpoint old too, so the server must have failed to write, or hang.
+        Alert(
             name="UmbelCheckpointOld",
             key="checkpointOld",
             expr=f"""\
@@ -117,11 +154,12 @@ unless {PER_JOB.replace("by", "on")}
   time() - max {PER_JOB} (fl_checkpoint_last_success_timestamp_seconds)
   > <<rounds>> * max {PER_JOB} (fl_job_round_timeout_seconds)
 )
-and {PER_JOB.replace("by", "on")}
+and {SAME_JOB}
   max {PER_JOB} (fl_job_status_phase{{phase=~"Training|Closing|Evaluating|Releasing"}}) == 1
-unless (
-  max {PER_JOB} (fl_round_deadline_timestamp_seconds) > time()
-  unless max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row) >= <<rounds>>
+and {SAME_JOB} (
+  sum {PER_JOB} (increase(fl_checkpoint_failures_total[1d])) > 0
+  or time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
+  > max {PER_JOB} (fl_job_round_timeout_seconds)
 )""",
             hold="1m",
             severity="critical",
@@ -137,7 +175,7 @@ unless (
             key="jobFailed",
             expr=f"""\
 max by (fl_namespace, fl_job, reason) (fl_federatedjob_failed) == 1
-unless {PER_JOB.replace("by", "on")}
+unless {SAME_JOB}
   time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
             hold="0m",
             severity="critical",
@@ -150,7 +188,7 @@ unless {PER_JOB.replace("by", "on")}
             key="serverNotReady",
             expr=f"""\
 max {PER_JOB} (fl_federatedjob_server_ready) == 0
-and {PER_JOB.replace("by", "on")}
+and {SAME_JOB}
   max {PER_JOB} (fl_federatedjob_status_phase{{phase="Progressing"}}) == 1""",
             hold="10m",
             severity="critical",
@@ -169,7 +207,7 @@ PRIVACY = Group(
             expr=f"""\
 max {PER_JOB} (fl_server_update_buffer_bytes)
   > <<bytes>>
-and {PER_JOB.replace("by", "on")}
+and {SAME_JOB}
   max {PER_JOB} (fl_job_status_phase{{phase=~"Gathering|Suspended|Complete|Failed"}}) == 1""",
             hold="5m",
             severity="critical",
@@ -184,9 +222,12 @@ and {PER_JOB.replace("by", "on")}
             name="UmbelMetricsWithheld",
             key="metricsWithheld",
             expr=f"""\
-max {PER_JOB} (fl_federatedjob_rounds_withheld_in_a_row)
-  >= <<rounds>>
-unless {PER_JOB.replace("by", "on")}
+(
+  max {PER_JOB} (fl_federatedjob_rounds_withheld_in_a_row) >= <<rounds>>
+  or max {PER_JOB} (fl_federatedjob_rounds_withheld_in_a_row) > 1
+  and {_streak_lasts("fl_federatedjob_rounds_withheld_in_a_row", "6h")}
+)
+unless {SAME_JOB}
   time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
             hold="0m",
             severity="warning",
@@ -198,7 +239,7 @@ unless {PER_JOB.replace("by", "on")}
             parameters={
                 "rounds": (
                     10,
-                    "Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.",
+                    "Rounds in a row with a withheld metric; at most 20. Two are enough after six hours.",
                 ),
                 "endedSeconds": (3600, "How long the alert keeps firing after the job has ended."),
             },
@@ -235,7 +276,7 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
         Alert(
             name="UmbelAuthorityExpires",
             key="authorityExpires",
-            expr="min(fl_authority_expiry_timestamp_seconds) - time()\n  < <<days>> * 86400",
+            expr="min(fl_authority_expiry_timestamp_seconds > 0) - time()\n  < <<days>> * 86400",
             hold="1h",
             severity="warning",
             summary="The hub's CA expires soon",
@@ -320,3 +361,30 @@ sum(increase(fl_entrance_requests_total{outcome!="Opened"}[<<window>>]))
 )
 
 GROUPS = (ROUNDS, PRIVACY, CERTIFICATES, HUB)
+
+# The label `instance` tells the agents of several silos apart.
+ALLOWED_SECONDS = (
+    '{{ with printf "fl_agent_late_task_allowed_seconds{instance=%q,task=%q}" $labels.instance $labels.task | query }}'
+    "{{ . | first | value | humanizeDuration }}{{ end }}"
+)
+
+SILO = Group(
+    "umbel-silo",
+    [
+        Alert(
+            name="UmbelClientLate",
+            key="clientLate",
+            expr="fl_agent_late_task_needed_seconds\nand fl_agent_deadlines_missed_in_a_row >= <<rounds>>",
+            hold="0m",
+            severity="warning",
+            summary="A client of this silo misses its deadlines",
+            description=(
+                "A client's {{ $labels.task }} is too late round after round, and does not count. It last needed at "
+                f"least {{{{ $value | humanizeDuration }}}}, and its job allows {ALLOWED_SECONDS}."
+            ),
+            parameters={"rounds": (2, "Deadlines that a client has missed in a row.")},
+        )
+    ],
+)
+
+SILO_GROUPS = (SILO,)  # of the silo's chart, for the silo's own Prometheus

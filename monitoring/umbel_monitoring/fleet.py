@@ -38,7 +38,7 @@ def build() -> dashboard.Dashboard:
     description = "All jobs of an Umbel hub. Numbers derived from members move only when a round is released."
     content = [("Now", _now()), ("Rounds", _rounds()), ("Model", _model())]
     details = [("Refused and withheld", _refusals()), ("Servers", _servers()), ("Hub", _hub())]
-    return new_dashboard(JOBS, description, "6h", content, job_variables(one=False), details)
+    return new_dashboard(JOBS, description, "24h", content, job_variables(one=False), details)
 
 
 def _of_recent_jobs(server: str, operator: str, *labels: str, where: str = "") -> str:
@@ -79,7 +79,7 @@ def _now() -> Sequence[Panel]:
             "CA expires in",
             "The hub's certificate authority, which signs for servers and silos.",
             "s",
-            Query("min(fl_authority_expiry_timestamp_seconds) - time()"),
+            Query("min(fl_authority_expiry_timestamp_seconds > 0) - time()"),
             steps=[(None, BAD), (CA_DAYS * DAY, GOOD)],
         ),
         number(

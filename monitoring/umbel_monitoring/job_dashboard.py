@@ -23,19 +23,25 @@ def build() -> dashboard.Dashboard:
         ("Members", _members()),
         ("Server", [*_server(), _certificates()]),
     ]
-    return new_dashboard(JOB, description, "3h", job_summary.rows(), job_variables(one=True), details)
+    return new_dashboard(JOB, description, "24h", job_summary.rows(), job_variables(one=True), details)
 
 
-def _quantile(share: float, histogram: str, label: str = "") -> str:
-    by = f"le, {label}" if label else "le"
-    rate = f"rate({histogram}_bucket{{{SELECTED}}}[$__rate_interval])"
-    return f"histogram_quantile({share}, sum by ({by}) ({rate}))"
+def _over_recent_rounds(query: str) -> str:
+    """Returns the query over the shortest WINDOW in which a round was released. A histogram moves only then, so a
+    round of hours would otherwise be a lone point."""
+    short, *longer = (f"{query.replace('WINDOW', window)} >= 0" for window in ("$__rate_interval", "1h", "6h", "2d"))
+    return f"{short} or ({' or '.join(longer)}) and on () {by_job('fl_job_round')}"
+
+
+def _quantile(share: float, histogram: str) -> str:
+    rate = f"rate({histogram}_bucket{{{SELECTED}}}[WINDOW])"
+    return _over_recent_rounds(f"histogram_quantile({share}, sum by (le) ({rate}))")
 
 
 def _mean(histogram: str, label: str = "") -> str:
     by = f" by ({label})" if label else ""
-    total, count = (f"sum{by} (rate({histogram}_{part}{{{SELECTED}}}[$__rate_interval]))" for part in ("sum", "count"))
-    return f"{total} / {count}"
+    total, count = (f"sum{by} (rate({histogram}_{part}{{{SELECTED}}}[WINDOW]))" for part in ("sum", "count"))
+    return _over_recent_rounds(f"{total} / {count}")
 
 
 def _phase() -> Panel:
@@ -155,6 +161,12 @@ def _members() -> Sequence[Panel]:
             "none",
             Query(by_job("fl_silos", "max", "state"), "{{state}}"),
             stacked=True,
+        ),
+        graph(
+            "Rounds in a row without a silo",
+            "Rounds that lack a silo's update, or its evaluation. Always 0 unless every round asks every silo.",
+            "none",
+            Query(by_job("fl_job_rounds_missing_silos_in_a_row", "max", "phase"), "{{phase}}"),
         ),
         graph(
             "Updates refused",

@@ -18,7 +18,12 @@ CLIENTS = f"sum by (state) (fl_agent_clients{AGENT})"
 
 def build() -> dashboard.Dashboard:
     description = "One silo, as its own agent reports it. The hub sees none of these metrics."
-    content = [("Jobs", _jobs()), ("Privacy budgets", _budgets()), ("Connection to the hub", _connection())]
+    content = [
+        ("Jobs", _jobs()),
+        ("Deadlines", _deadlines()),
+        ("Privacy budgets", _budgets()),
+        ("Connection to the hub", _connection()),
+    ]
     agent = label_variable("agent", "Agent", "label_values(fl_agent_clients, job)", one=True)
     return new_dashboard(SILO, description, "24h", content, [agent])
 
@@ -51,6 +56,33 @@ def _jobs() -> Sequence[Panel]:
             height=8,
         ).no_value("None"),
         graph("Jobs by state", "The same over time.", "none", Query(CLIENTS, "{{state}}"), stacked=True, width=12),
+    ]
+
+
+def _deadlines() -> Sequence[Panel]:
+    missed, needed, allowed = (
+        f"max by (task) (fl_agent_{name}{AGENT})"
+        for name in ("deadlines_missed_in_a_row", "late_task_needed_seconds", "late_task_allowed_seconds")
+    )
+    return [
+        number(
+            "Deadlines missed in a row",
+            "Of the client that has missed the most. The agent's log names it.",
+            "none",
+            Query(missed, "{{task}}"),
+            steps=[(None, GOOD), (1, SOON), (2, BAD)],
+            text="value_and_name",
+            width=12,
+            height=6,
+        ),
+        graph(
+            "Time for a late task",
+            "What that client needed at least, and what its job allows. Both are 0 while no client is late.",
+            "s",
+            Query(needed, "{{task}} needed"),
+            Query(allowed, "{{task}} allowed"),
+            width=12,
+        ).height(6),
     ]
 
 

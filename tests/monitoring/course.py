@@ -45,6 +45,7 @@ SHORTER = {
     "roundPastDeadline": {"for": "1s", "graceSeconds": 1},
     "checkpointOld": {"for": "1s", "rounds": 1},
     "updatesRejected": {"for": "1s", "ratio": 0.01},
+    "silosMissing": {"rounds": 1},
     "metricsWithheld": {"rounds": 1},
     "certificateExpires": {"for": "1s", "hours": 25},
     "authorityExpires": {"for": "1s", "days": 4000},
@@ -147,6 +148,7 @@ def _course(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
     scene.alarm("UmbelUpdatesRejected")
 
     _training(scene, job, WITHHELD)
+    scene.alarm("UmbelSilosMissing")
     scene.middle = time.time()
     job.control.end(f"fit.{WITHHELD}")
     scene.alarm("UmbelMetricsWithheld")

@@ -61,6 +61,11 @@ HUB_CERTIFICATE = of("fl_federatedjob_certificate_earliest_expiry_timestamp_seco
 END = (SILO_CERTIFICATE, SERVER_CERTIFICATE, HUB_CERTIFICATE)
 READY = of("fl_federatedjob_server_ready")
 ECHO = "fl_operator_watch_echo_timestamp_seconds"
+NOT_WRITTEN = of("fl_checkpoint_failures_total", reason="disk_full")
+MISSING = "fl_job_rounds_missing_silos_in_a_row"
+A_THIRD_REFUSED = (
+    "33.33% of the recent updates of oncology/trial were refused. fl_client_updates_rejected_total has the reasons."
+)
 
 
 def server_in(phase: str) -> dict[str, str]:
@@ -68,7 +73,7 @@ def server_in(phase: str) -> dict[str, str]:
 
 
 def job_in(phase: str) -> dict[str, str]:
-    return {of("fl_federatedjob_status_phase", phase=phase): "1+0x200"}
+    return {of("fl_federatedjob_status_phase", phase=phase): "1+0x500"}
 
 
 ROUNDS = [
@@ -88,15 +93,25 @@ ROUNDS = [
         "three in a row",
         {ABANDONED: "0 1 2 3 3 3"},
         "3m",
-        "3 rounds of oncology/trial in a row were abandoned; the model is not being updated.",
+        "The model of oncology/trial is not being updated. Attempts abandoned in a row: 3.",
     ),
     fires(
         "UmbelRoundsAbandoned",
         "and the job failed of it",
         {ABANDONED: "0 1 2 3+0x60", COMPLETION: f"_ _ _ {3 * MINUTE}+0x60"},
         "20m",
-        "3 rounds of oncology/trial in a row were abandoned; the model is not being updated.",
+        "The model of oncology/trial is not being updated. Attempts abandoned in a row: 3.",
     ),
+    fires(
+        "UmbelRoundsAbandoned",
+        "one attempt of hours",
+        {ABANDONED: "0x179 1+0x180", **job_in("Progressing")},
+        "215m",
+        "The model of oncology/trial is not being updated. Attempts abandoned in a row: 1.",
+    ),
+    silent("UmbelRoundsAbandoned", "one of minutes", {ABANDONED: "0x40 1x20 0 1x20", **job_in("Progressing")}, "80m"),
+    silent("UmbelRoundsAbandoned", "one, in a new job", {ABANDONED: "_x40 1x20", **job_in("Progressing")}, "50m"),
+    silent("UmbelRoundsAbandoned", "one, and then suspended", {ABANDONED: "1x200", **job_in("Suspended")}, "90m"),
     silent("UmbelRoundsAbandoned", "two in a row", {ABANDONED: "0 1 2 2 0 1 2 2"}, "7m"),
     silent(
         "UmbelRoundsAbandoned", "long after the end", {ABANDONED: "3+0x200", COMPLETION: f"{3 * MINUTE}+0x200"}, "90m"
@@ -106,8 +121,20 @@ ROUNDS = [
         "one in three",
         {REFUSED: "0+1x90", FULL: "0+1x90", PARTIAL: "0+1x90"},
         "80m",
-        "33.33% of the updates that reached oncology/trial in the last 1h were refused. "
-        "fl_client_updates_rejected_total has the reasons.",
+        A_THIRD_REFUSED,
+    ),
+    fires(
+        "UmbelUpdatesRejected",
+        "one in three, two hours after a round of three hours",
+        {REFUSED: "0x179 1x179", FULL: "0x179 2x179", TIMEOUT: f"{4 * HOUR}x400"},
+        "5h",
+        A_THIRD_REFUSED,
+    ),
+    silent(
+        "UmbelUpdatesRejected",
+        "two hours after the last round of seconds",
+        {REFUSED: "0x179 1x179", FULL: "0x179 2x179", TIMEOUT: "60x400"},
+        "5h",
     ),
     silent("UmbelUpdatesRejected", "one in ten", {REFUSED: "0+1x90", FULL: "0+9x90", PARTIAL: "0+0x90"}, "80m"),
     silent("UmbelUpdatesRejected", "nothing arrives", {REFUSED: "0+0x90", FULL: "0+0x90", LOST: "0+4x90"}, "80m"),
@@ -151,10 +178,44 @@ ROUNDS = [
     ),
     silent("UmbelSiloFailing", "it has recovered", {FAILING: "0 1 1 1 0+0x9"}, "7m"),
     silent("UmbelSiloFailing", "long after the end", {FAILING: "1+0x200", COMPLETION: f"{3 * MINUTE}+0x200"}, "90m"),
+    *(
+        fires(
+            "UmbelSilosMissing",
+            f"two rounds of three hours in which one did not {phase}",
+            {of(MISSING, phase=phase): "0x179 1x179 2x179"},
+            "8h",
+            f"In 2 rounds of oncology/trial in a row, a silo did not {phase} in time. It is too slow, or absent.",
+            phase=phase,
+        )
+        for phase in ("train", "evaluate")
+    ),
+    silent("UmbelSilosMissing", "single rounds", {of(MISSING, phase="train"): "0 1 0 1 1"}, "4m"),
+    silent("UmbelSilosMissing", "the silo is back", {of(MISSING, phase="train"): "0 1 2 3 0"}, "4m"),
+    fires(
+        "UmbelCheckpointOld",
+        "the server hangs",
+        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", DEADLINE: "720x60", **server_in("Closing")},
+        "26m",
+        "The last checkpoint of oncology/trial is 26m 0s old, longer than 2 rounds may take. A server that restarts "
+        "now falls back to it.",
+    ),
+    silent(
+        "UmbelCheckpointOld",
+        "attempts fail for a dead silo",
+        {
+            CHECKPOINT: "0+0x60",
+            TIMEOUT: "35+0x60",
+            DEADLINE: "0+60x60",
+            ABANDONED: "0+1x60",
+            NOT_WRITTEN: "0x60",
+            **server_in("Closing"),
+        },
+        "50m",
+    ),
     fires(
         "UmbelCheckpointOld",
         "rounds close and nothing is written",
-        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", **server_in("Training")},
+        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", NOT_WRITTEN: "0+1x60", **server_in("Training")},
         "26m",
         "The last checkpoint of oncology/trial is 26m 0s old, longer than 2 rounds may take. A server that restarts "
         "now falls back to it.",
@@ -179,6 +240,7 @@ ROUNDS = [
             TIMEOUT: "720+0x60",
             DEADLINE: "3300+0x60",
             ABANDONED: "2+0x60",
+            NOT_WRITTEN: "0x9 3x9 6x40",
             **server_in("Training"),
         },
         "50m",
@@ -188,13 +250,13 @@ ROUNDS = [
     silent(
         "UmbelCheckpointOld",
         "two long rounds",
-        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", **server_in("Training")},
+        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", NOT_WRITTEN: "0+1x60", **server_in("Training")},
         "23m",
     ),
     silent(
         "UmbelCheckpointOld",
         "no round can open",
-        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", **server_in("Gathering")},
+        {CHECKPOINT: "0+0x60", TIMEOUT: "720+0x60", NOT_WRITTEN: "0+1x60", **server_in("Gathering")},
         "50m",
     ),
     fires(
@@ -246,6 +308,13 @@ PRIVACY = [
         "10m",
         "Each of the last 10 rounds of oncology/trial withheld a metric. fl_metrics_withheld_total has the reasons.",
     ),
+    fires(
+        "UmbelMetricsWithheld",
+        "three rounds of three hours",
+        {WITHHELD: "0x9 1x179 2x179 3x99", **job_in("Progressing")},
+        "7h",
+        "Each of the last 3 rounds of oncology/trial withheld a metric. fl_metrics_withheld_total has the reasons.",
+    ),
     silent("UmbelMetricsWithheld", "nine rounds", {WITHHELD: "0+1x10"}, "9m"),
     silent("UmbelMetricsWithheld", "long after the end", {WITHHELD: "12+0x200", COMPLETION: "0+0x200"}, "90m"),
 ]
@@ -287,8 +356,11 @@ CERTIFICATES += [
     ),
     silent(
         "UmbelAuthorityExpires",
-        "in a year",
-        {"fl_authority_expiry_timestamp_seconds": f"{365 * 24 * HOUR}+0x90"},
+        "in a year, beside an operator that stands by",
+        {
+            "fl_authority_expiry_timestamp_seconds": f"{365 * 24 * HOUR}+0x90",
+            'fl_authority_expiry_timestamp_seconds{instance="standby"}': "0x90",
+        },
         "61m",
     ),
 ]
@@ -353,4 +425,29 @@ HUB = [
     ),
     silent("UmbelOperatorAbsent", "an operator", {ECHO: "0+60x30"}, "20m"),
 ]
-SCENARIOS = [*ROUNDS, *PRIVACY, *CERTIFICATES, *HUB]
+
+
+def late_client(missed: str) -> dict[str, str]:
+    """Returns an agent's series, beside those of another silo's agent, whose clients are in time."""
+    values = {
+        "deadlines_missed_in_a_row": missed,
+        "late_task_allowed_seconds": "20x9",
+        "late_task_needed_seconds": "45x9",
+    }
+    series = {f'fl_agent_{name}{{instance="a", task="evaluation"}}': "0x9" for name in values}
+    return series | {f'fl_agent_{name}{{instance="b", task="evaluation"}}': value for name, value in values.items()}
+
+
+SILO = [
+    Scenario(
+        "UmbelClientLate",
+        "twice in a row",
+        late_client("0 1 2 2"),
+        "3m",
+        "A client's evaluation is too late round after round, and does not count. It last needed at least 45s, and its "
+        "job allows 20s.",
+        {"instance": "b", "task": "evaluation"},
+    ),
+    silent("UmbelClientLate", "now and then", late_client("0 1 0 1"), "3m"),
+]
+SCENARIOS = [*ROUNDS, *PRIVACY, *CERTIFICATES, *HUB, *SILO]

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector
 
 from umbel.server.telemetry.metric_names import METRICS
 from umbel_monitoring import alerts
-from umbel_monitoring.__main__ import files
+from umbel_monitoring.__main__ import files, without_placement
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.metrics import OF_A_JOB, POINTS, HubMetrics
 
@@ -40,12 +40,13 @@ def test_there_are_three_pages_and_each_leads_to_the_others() -> None:
         assert set(link["tags"]) <= set(page["tags"])
         assert link["includeVars"]
         assert link["keepTime"]
+        assert "placement" not in link, "Grafana would hide it in a menu"
 
 
 @pytest.mark.parametrize("path", [*FILES, SILO_FILE], ids=lambda path: path.stem)
 def test_grafanas_own_types_read_a_page_and_write_the_same(path: Path) -> None:
     whole = read(path)
-    again = json.loads(JSONEncoder(sort_keys=True).encode(Dashboard.from_json(whole)))
+    again = json.loads(JSONEncoder(sort_keys=True).encode(Dashboard.from_json(whole)), object_hook=without_placement)
     assert again == whole
 
 
@@ -166,4 +167,5 @@ def test_exactly_the_agents_own_metrics_are_documented() -> None:
 
 def test_exactly_the_existing_alerts_are_documented() -> None:
     told = re.findall(r"^- \[`(\w+)`\]\(\.\./runbooks/\1\.md\) \((\w+)\)$", DOCS, re.MULTILINE)
-    assert told == [(alert.name, alert.severity) for group in alerts.GROUPS for alert in group.alerts]
+    groups = (*alerts.GROUPS, *alerts.SILO_GROUPS)
+    assert told == [(alert.name, alert.severity) for group in groups for alert in group.alerts]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 import subprocess
 from pathlib import Path
@@ -10,16 +11,21 @@ from typing import Any
 
 import pytest
 import yaml
+from umbel_cluster import charts
+from umbel_cluster.tools import ClusterError
 
+from umbel.server.telemetry.metric_names import SECONDS
 from umbel_monitoring import alerts, rule
 from umbel_monitoring.dashboards import increments
 
 from . import course
-from .pages import FILES, SILO_FILE, queries, read, substituted
+from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
 from .scenarios import SCENARIOS, Scenario
 
 ROOT = Path(__file__).parents[2]
-ALERTS = {alert.name: alert for group in alerts.GROUPS for alert in group.alerts}
+BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
+ALERTS = {alert.name: alert for group in BOTH_CHARTS for alert in group.alerts}
+HUB_ALERTS = {alert.name for group in alerts.GROUPS for alert in group.alerts}
 SHIPPED = rule.defaults(alerts.GROUPS)
 LABEL = re.compile(r"{{ \$labels\.(\w+) }}")
 
@@ -47,7 +53,7 @@ def promtool(*arguments: object) -> None:
 @pytest.fixture
 def rules(tmp_path: Path) -> Path:
     path = tmp_path / "rules.yaml"
-    path.write_text(yaml.safe_dump(rule.rules(alerts.GROUPS, SHIPPED, alerts.RUNBOOKS)))
+    path.write_text(yaml.safe_dump(rule.rules(BOTH_CHARTS, rule.defaults(BOTH_CHARTS), alerts.RUNBOOKS)))
     return path
 
 
@@ -105,6 +111,24 @@ def test_the_chart_renders_the_same_rules_as_the_code(values: dict[str, Any], tm
     assert _folded(course.from_the_chart(values, tmp_path)) == _folded(made)
 
 
+def silo_rules(*values: str) -> Any:
+    required = ("site.silo=a", "hub.existingSecret=hub", "prometheusRule.enabled=true")
+    options = (f"--set={value}" for value in (*required, *values))
+    return charts.rendered(charts.SILO, *options, "--show-only=templates/prometheusrule.yaml")[0]["spec"]
+
+
+def test_the_silos_chart_renders_the_same_rules_as_the_code() -> None:
+    changed = {"enabled": True, "for": "7m", "severity": "page", "rounds": 5}
+    rendered = silo_rules(*(f"alerts.clientLate.{name}={value}" for name, value in changed.items()))
+    assert _folded(rendered) == _folded(rule.rules(alerts.SILO_GROUPS, {"clientLate": changed}, alerts.RUNBOOKS))
+    assert silo_rules("alerts.clientLate.enabled=false") == {"groups": []}
+
+
+def test_values_that_were_reused_from_a_release_without_alerts_get_a_remedy() -> None:
+    with pytest.raises(ClusterError, match="--reset-then-reuse-values"):
+        silo_rules("alerts=null")
+
+
 @pytest.mark.parametrize("half", [0, 1])
 def test_each_can_be_switched_off_without_its_neighbours(half: int, tmp_path: Path) -> None:
     off = {key: {"enabled": False} for key in list(SHIPPED)[half::2]}
@@ -123,7 +147,7 @@ def test_each_can_be_switched_off_without_its_neighbours(half: int, tmp_path: Pa
 def test_text_in_the_values_stays_text(given: str, address: str, tmp_path: Path) -> None:
     made = course.from_the_chart({"runbooks": given, "jobFailed": {"severity": "1"}}, tmp_path)
     found = {entry["alert"]: entry for group in made["groups"] for entry in group["rules"]}
-    assert found.keys() == ALERTS.keys()
+    assert found.keys() == HUB_ALERTS
     assert found["UmbelJobFailed"]["annotations"]["runbook_url"] == address
     assert found["UmbelJobFailed"]["labels"] == {"severity": "1"}
 
@@ -134,7 +158,7 @@ def test_thresholds_and_durations_are_values() -> None:
     shorter["metricsWithheld"]["rounds"] = 2
     made = rule.rules(alerts.GROUPS, shorter, "https://runbooks.example.org/")
     found = {entry["alert"]: entry for group in made["groups"] for entry in group["rules"]}
-    assert found.keys() == ALERTS.keys() - {"UmbelWaitingForSilos"}
+    assert found.keys() == HUB_ALERTS - {"UmbelWaitingForSilos"}
     assert {entry["for"] for entry in found.values()} == {"1s"}
     assert {entry["labels"]["severity"] for entry in found.values()} == {"page"}
     assert ">= 2" in found["UmbelMetricsWithheld"]["expr"]
@@ -190,6 +214,36 @@ def test_bars_add_up_to_the_events(pods: list[str], events: int, step: str, tmp_
     bars = substituted(increments("rounds", "outcome"), __interval=step)
     series = {f'rounds{{outcome="x", instance="{number}"}}': values for number, values in enumerate(pods)}
     evaluates_to(events, f"sum_over_time(({bars})[1h:{step}])", series, tmp_path)
+
+
+@pytest.mark.parametrize(("round_seconds", "minutes"), [(30, 1), (3 * 3600, 180), (20 * 3600, 1200)])
+def test_a_rounds_duration_is_shown_until_the_next_one_ends(round_seconds: int, minutes: int, tmp_path: Path) -> None:
+    """Looks just before the third release, with one sample a minute."""
+
+    def steps(size: float) -> str:
+        return " ".join(f"{size * number}x{minutes - 1}" for number in range(3))
+
+    job = 'fl_namespace="a", fl_job="b"'
+    histogram = "fl_round_duration_seconds"
+    series = {f"fl_job_round{{{job}}}": steps(1), f"{histogram}_count{{{job}}}": steps(1)}
+    series[f"{histogram}_sum{{{job}}}"] = steps(round_seconds)
+    for bound in (*SECONDS, math.inf):
+        series[f'{histogram}_bucket{{{job}, le="{bound}"}}'] = steps(round_seconds <= bound)
+    mean, quantile = (
+        substituted(query.expr, namespace="a", job="b", __rate_interval="2m")
+        for query in queries(read(JOB_FILE))
+        if query.panel == "Round duration"
+    )
+    checks = [f"round({mean}) == bool {round_seconds}", f"abs(({quantile}) / {round_seconds} - 1) < bool 0.2"]
+    expected_one = {"eval_time": f"{3 * minutes - 1}m", "exp_samples": [{"labels": "{}", "value": 1}]}
+    given = [{"series": name, "values": values} for name, values in series.items()]
+    test = {
+        "interval": "1m",
+        "input_series": given,
+        "promql_expr_test": [{"expr": check, **expected_one} for check in checks],
+    }
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump({"tests": [test]}))
+    promtool("test", "rules", tmp_path / "test.yaml")
 
 
 def test_operator_and_agent_in_one_scrape_job_are_told_apart(tmp_path: Path) -> None:

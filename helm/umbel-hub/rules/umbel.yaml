@@ -1,6 +1,6 @@
 # Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
 groups:
-  {{- if or (.Values.alerts.roundPastDeadline).enabled (.Values.alerts.roundsAbandoned).enabled (.Values.alerts.updatesRejected).enabled (.Values.alerts.waitingForSilos).enabled (.Values.alerts.siloFailing).enabled (.Values.alerts.checkpointOld).enabled (.Values.alerts.jobFailed).enabled (.Values.alerts.serverNotReady).enabled }}
+  {{- if or (.Values.alerts.roundPastDeadline).enabled (.Values.alerts.roundsAbandoned).enabled (.Values.alerts.updatesRejected).enabled (.Values.alerts.waitingForSilos).enabled (.Values.alerts.siloFailing).enabled (.Values.alerts.silosMissing).enabled (.Values.alerts.checkpointOld).enabled (.Values.alerts.jobFailed).enabled (.Values.alerts.serverNotReady).enabled }}
   - name: umbel-rounds
     rules:
       {{- if (.Values.alerts.roundPastDeadline).enabled }}
@@ -21,8 +21,13 @@ groups:
       {{- if (.Values.alerts.roundsAbandoned).enabled }}
       - alert: UmbelRoundsAbandoned
         expr: >-
-          max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row)
-            >= {{ .Values.alerts.roundsAbandoned.rounds }}
+          (
+            max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row) >= {{ .Values.alerts.roundsAbandoned.rounds }}
+            or max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row) > 0
+            and min_over_time((max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row))[30m:1m]) > 0
+            and max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row offset 30m) > 0
+            and max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
+          )
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }}
         for: {{ .Values.alerts.roundsAbandoned.for }}
@@ -32,17 +37,24 @@ groups:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} abandons its rounds
           description: >-
-            {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row were abandoned; the model is not being updated.
+            The model of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is not being updated. Attempts abandoned in a row: {{`{{ $value }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundsAbandoned.md" | quote }}
       {{- end }}
       {{- if (.Values.alerts.updatesRejected).enabled }}
       - alert: UmbelUpdatesRejected
         expr: >-
-          sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
-          /
           (
             sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
-            + sum by (fl_namespace, fl_job) (increase(fl_client_updates_total{outcome=~"full|partial"}[{{ .Values.alerts.updatesRejected.window }}]))
+            / (sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
+            + sum by (fl_namespace, fl_job) (increase(fl_client_updates_total{outcome=~"full|partial"}[{{ .Values.alerts.updatesRejected.window }}]))) >= 0
+            or (
+            sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[6h]))
+            / (sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[6h]))
+            + sum by (fl_namespace, fl_job) (increase(fl_client_updates_total{outcome=~"full|partial"}[6h]))) >= 0
+            or sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2d]))
+            / (sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2d]))
+            + sum by (fl_namespace, fl_job) (increase(fl_client_updates_total{outcome=~"full|partial"}[2d]))) >= 0
+            ) and max by (fl_namespace, fl_job) (fl_job_round_timeout_seconds) > 3600
           )
             > {{ .Values.alerts.updatesRejected.ratio }}
         for: {{ .Values.alerts.updatesRejected.for }}
@@ -52,7 +64,7 @@ groups:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} refuses many updates
           description: >-
-            {{`{{ $value | humanizePercentage }}`}} of the updates that reached {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in the last {{ .Values.alerts.updatesRejected.window }} were refused. fl_client_updates_rejected_total has the reasons.
+            {{`{{ $value | humanizePercentage }}`}} of the recent updates of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} were refused. fl_client_updates_rejected_total has the reasons.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelUpdatesRejected.md" | quote }}
       {{- end }}
       {{- if (.Values.alerts.waitingForSilos).enabled }}
@@ -87,6 +99,21 @@ groups:
             {{`{{ $value }}`}} of the silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} keep failing: {{`{{ $labels.reason }}`}}. Its model may lack their data.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSiloFailing.md" | quote }}
       {{- end }}
+      {{- if (.Values.alerts.silosMissing).enabled }}
+      - alert: UmbelSilosMissing
+        expr: >-
+          max by (fl_namespace, fl_job, phase) (fl_job_rounds_missing_silos_in_a_row)
+            >= {{ .Values.alerts.silosMissing.rounds }}
+        for: {{ .Values.alerts.silosMissing.for }}
+        labels:
+          severity: {{ .Values.alerts.silosMissing.severity | quote }}
+        annotations:
+          summary: >-
+            Silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} miss their rounds
+          description: >-
+            In {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row, a silo did not {{`{{ $labels.phase }}`}} in time. It is too slow, or absent.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSilosMissing.md" | quote }}
+      {{- end }}
       {{- if (.Values.alerts.checkpointOld).enabled }}
       - alert: UmbelCheckpointOld
         expr: >-
@@ -96,9 +123,10 @@ groups:
           )
           and on (fl_namespace, fl_job)
             max by (fl_namespace, fl_job) (fl_job_status_phase{phase=~"Training|Closing|Evaluating|Releasing"}) == 1
-          unless (
-            max by (fl_namespace, fl_job) (fl_round_deadline_timestamp_seconds) > time()
-            unless max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row) >= {{ .Values.alerts.checkpointOld.rounds }}
+          and on (fl_namespace, fl_job) (
+            sum by (fl_namespace, fl_job) (increase(fl_checkpoint_failures_total[1d])) > 0
+            or time() - max by (fl_namespace, fl_job) (fl_round_deadline_timestamp_seconds > 0)
+            > max by (fl_namespace, fl_job) (fl_job_round_timeout_seconds)
           )
         for: {{ .Values.alerts.checkpointOld.for }}
         labels:
@@ -166,8 +194,13 @@ groups:
       {{- if (.Values.alerts.metricsWithheld).enabled }}
       - alert: UmbelMetricsWithheld
         expr: >-
-          max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row)
-            >= {{ .Values.alerts.metricsWithheld.rounds }}
+          (
+            max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row) >= {{ .Values.alerts.metricsWithheld.rounds }}
+            or max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row) > 1
+            and min_over_time((max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row))[6h:1m]) > 0
+            and max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row offset 6h) > 0
+            and max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
+          )
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.metricsWithheld.endedSeconds }}
         for: {{ .Values.alerts.metricsWithheld.for }}
@@ -202,7 +235,7 @@ groups:
       {{- if (.Values.alerts.authorityExpires).enabled }}
       - alert: UmbelAuthorityExpires
         expr: >-
-          min(fl_authority_expiry_timestamp_seconds) - time()
+          min(fl_authority_expiry_timestamp_seconds > 0) - time()
             < {{ .Values.alerts.authorityExpires.days }} * 86400
         for: {{ .Values.alerts.authorityExpires.for }}
         labels:

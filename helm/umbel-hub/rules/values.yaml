@@ -11,7 +11,7 @@ roundsAbandoned:
   enabled: true
   for: 0m
   severity: critical
-  # Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
+  # Abandoned attempts in a row. One is enough if no round is committed in the next 30 minutes.
   rounds: 3
   # How long the alert keeps firing after the job has ended.
   endedSeconds: 3600
@@ -22,7 +22,7 @@ updatesRejected:
   severity: warning
   # The share of rejected updates among all that arrived.
   ratio: 0.2
-  # The time over which they are counted; longer than a round.
+  # The time over which they are counted. For longer rounds it grows, up to two days.
   window: 1h
 # UmbelWaitingForSilos: No round of fl_namespace/fl_job can open
 waitingForSilos:
@@ -36,6 +36,13 @@ siloFailing:
   severity: warning
   # How long the alert keeps firing after the job has ended.
   endedSeconds: 3600
+# UmbelSilosMissing: Silos of fl_namespace/fl_job miss their rounds
+silosMissing:
+  enabled: true
+  for: 0m
+  severity: warning
+  # Rounds in a row that lack a silo's update, or its evaluation.
+  rounds: 2
 # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old
 checkpointOld:
   enabled: true
@@ -67,7 +74,7 @@ metricsWithheld:
   enabled: true
   for: 0m
   severity: warning
-  # Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.
+  # Rounds in a row with a withheld metric; at most 20. Two are enough after six hours.
   rounds: 10
   # How long the alert keeps firing after the job has ended.
   endedSeconds: 3600

@@ -14,6 +14,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  # A client's log says which deadlines it has missed. The agent keeps only those numbers, for its metrics.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   # `get` is needed only to read the renewed access to the hub.
   - apiGroups: [""]
     resources: [secrets]

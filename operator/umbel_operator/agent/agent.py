@@ -19,6 +19,7 @@ from umbel_operator import kube, logs
 from umbel_operator.agent import credentials, heartbeat, without_hub
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.join.decisions import JoinError, Removed
+from umbel_operator.agent.lateness import LatenessWatch
 from umbel_operator.agent.metrics import STATES
 from umbel_operator.agent.privacy.gauges import keep_budgets
 from umbel_operator.agent.settings.open_choices import open_choices
@@ -47,7 +48,14 @@ class AgentIdentity:
 class Agent:
     """The agent of a silo. It keeps a worker for each FederatedClient that the hub has for the silo."""
 
-    def __init__(self, context: AgentContext, identity: AgentIdentity, tokens: credentials.TokenSource) -> None:
+    def __init__(
+        self,
+        context: AgentContext,
+        identity: AgentIdentity,
+        tokens: credentials.TokenSource,
+        lateness: LatenessWatch | None = None,
+    ) -> None:
+        self._lateness = lateness
         self._context = context
         self._identity = identity
         self._tokens = tokens
@@ -72,6 +80,7 @@ class Agent:
             *(self._watch_hub, self._watch_silo, self._sweep_regularly, self._send_heartbeats, self._renew),
             *(self._watch_answers, self._context.approvals.write_requests, self._apply_policy_without_hub),
             self._show_budgets,
+            *([self._show_lateness] if self._lateness else []),
             *([self._context.record.keep_saving] if self._context.record else []),
         )
         self._tasks = [asyncio.create_task(_keep_running(piece)) for piece in pieces]
@@ -125,6 +134,15 @@ class Agent:
     async def _show_budgets(self) -> None:
         context = self._context
         await keep_budgets(context.metrics, context.site, context.privacy, context.record)
+
+    async def _show_lateness(self) -> None:
+        def list_clients() -> set[str]:
+            # A Slurm job that is back in its queue is Waiting, and its count still holds.
+            workers = (worker for worker, _ in self._workers.values() if not worker.gone and worker.open_job)
+            return {worker.name for worker in workers if worker.state in ("Running", "Waiting")}
+
+        assert self._lateness is not None
+        await self._lateness.run(list_clients)
 
     # ---- reports of watches
 

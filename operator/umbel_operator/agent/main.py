@@ -18,6 +18,7 @@ from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.selection import OpenBackend
 from umbel_operator.agent.join.hub_access import HubAccess, HubOptions
 from umbel_operator.agent.join.tokens import JoinedToken
+from umbel_operator.agent.lateness import FolderReader, LatenessWatch, PodLogReader
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.outlet import own_calls
 from umbel_operator.agent.settings.site import SiteFile
@@ -38,9 +39,18 @@ async def serve(
     async with contextlib.AsyncExitStack() as stack:
         opened = await stack.enter_async_context(opening)
         endpoint = HealthEndpoint(AgentMetrics(version("umbel-operator")))
+        lateness = None
         if address is not None:
+            lateness = _watch_lateness(site, opened, endpoint.metrics)
             stack.push_async_callback((await _listen(endpoint, address)).cleanup)
-        await until_stopped(_take_part(site, options, opened, audit, endpoint))
+        await until_stopped(_take_part(site, options, opened, audit, endpoint, lateness))
+
+
+def _watch_lateness(site: SiteFile, opened: OpenBackend, metrics: AgentMetrics) -> LatenessWatch:
+    if opened.silo is not None:
+        return LatenessWatch(PodLogReader(opened.silo, opened.namespace, site.silo), metrics)
+    assert opened.directory is not None, "a backend has a cluster or a directory"
+    return LatenessWatch(FolderReader(opened.directory), metrics)
 
 
 class HealthEndpoint:
@@ -64,7 +74,12 @@ class HealthEndpoint:
 
 
 async def _take_part(
-    site: SiteFile, options: HubOptions, opened: OpenBackend, audit: Audit, endpoint: HealthEndpoint
+    site: SiteFile,
+    options: HubOptions,
+    opened: OpenBackend,
+    audit: Audit,
+    endpoint: HealthEndpoint,
+    lateness: LatenessWatch | None,
 ) -> None:
     """Runs the agent until the silo is removed from the hub. In a pod it then waits to join again, because a pod that
     ends would only be restarted. If another agent of the silo takes over, this one waits until that one has ended."""
@@ -87,7 +102,7 @@ async def _take_part(
             context = AgentContext(
                 api, opened.backend, site, approvals, endpoint.metrics, opened.privacy, opened.record
             )
-            agent = Agent(context, identity, tokens)
+            agent = Agent(context, identity, tokens, lateness)
             endpoint.agent = agent
             try:
                 rejoined = await access.run(agent.run())

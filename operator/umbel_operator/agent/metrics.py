@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, disable_created_metrics, generate_latest
 
+from umbel.client.lateness import EVALUATION, TRAINING, MissedDeadlines
 from umbel_operator.agent import policy
 
 STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted")
@@ -56,6 +57,9 @@ class AgentMetrics:
         self._certificate = self._gauge(
             "certificate_earliest_expiry_timestamp_seconds", "When the first client certificate expires; 0: none."
         )
+        self._missed = self._gauge("deadlines_missed_in_a_row", "Of the client that has missed the most.", "task")
+        self._allowed = self._gauge("late_task_allowed_seconds", "What its job allowed for the last one.", "task")
+        self._needed = self._gauge("late_task_needed_seconds", "What it needed for that one, at least.", "task")
         build = Gauge("fl_build_info", "Version of the agent.", ["version"], registry=self.registry)
         build.labels(version).set(1)
         for state in STATES:
@@ -65,6 +69,7 @@ class AgentMetrics:
         for kind in ("Hub", "Silo"):
             self.writes.labels(kind)
         self.show_open_jobs([])
+        self.show_missed_deadlines([])
 
     def _gauge(self, name: str, help: str, *labels: str) -> Gauge:
         return Gauge(f"fl_agent_{name}", help, labels, registry=self.registry)
@@ -75,6 +80,16 @@ class AgentMetrics:
         for reason in REFUSALS:
             self._refused.labels(reason).set(decisions.count(reason))
         self._certificate.set(min((job.expiry for job in jobs if job.expiry is not None), default=0))
+
+    def show_missed_deadlines(self, late: Sequence[tuple[str, MissedDeadlines]]) -> None:
+        """Shows for each task the client that has missed the most. ``late``: pairs of a task and one client's count."""
+        for task in (TRAINING, EVALUATION):
+            candidates = (missed for missed_task, missed in late if missed_task == task)
+            worst = max(candidates, key=lambda missed: missed.count, default=MissedDeadlines(0, 0, 0.0, None))
+            self._missed.labels(task).set(worst.count)
+            self._allowed.labels(task).set(worst.allowed_seconds)
+            # Work that was stopped at the deadline needs at least what it was allowed.
+            self._needed.labels(task).set(worst.needed_seconds or worst.allowed_seconds)
 
     def text(self) -> bytes:
         return generate_latest(self.registry)

@@ -6,8 +6,8 @@ whose volume it cannot reach. Both have the same lines, so one function reads bo
 
 from __future__ import annotations
 
-import contextlib
 import logging
+import os
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,6 +17,7 @@ from umbel.common import files
 log = logging.getLogger("umbel.client")
 
 FILE = "lateness.txt"
+MAX_FILE_BYTES = 4096
 TRAINING = "training"
 EVALUATION = "evaluation"
 
@@ -77,10 +78,17 @@ class Lateness:
 
 
 def read_lateness(state: Path) -> dict[str, MissedDeadlines]:
-    """Returns the missed deadlines by task, from the file in a client's state."""
-    with contextlib.suppress(OSError):
-        return parse_lateness((state / FILE).read_bytes())
-    return {}
+    """Returns the missed deadlines by task, from the file in a client's state. The job's code can write there, so no
+    link is followed and no pipe is waited for."""
+    try:
+        with open(state / FILE, "rb", opener=_open_plain_file) as file:
+            return parse_lateness(file.read(MAX_FILE_BYTES) or b"")
+    except OSError:
+        return {}
+
+
+def _open_plain_file(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 
 
 def parse_lateness(text: bytes) -> dict[str, MissedDeadlines]:

@@ -51,13 +51,15 @@ async def serving(
     issuer: x509.Certificate,
     key: Any,
     answer: Callable[[web.Request], Awaitable[web.StreamResponse]],
+    *,
+    asks_for_certificate: bool = True,
 ) -> AsyncIterator[str]:
     """Yields the server's URL. ``name``: the only one in its certificate."""
     certificate, own = pem(*pair(name, issuer, key))
     (folder / "server.pem").write_text(certificate + own)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=issuer.public_bytes(PEM).decode())
     context.load_cert_chain(folder / "server.pem")
-    context.verify_mode = ssl.CERT_OPTIONAL
+    context.verify_mode = ssl.CERT_OPTIONAL if asks_for_certificate else ssl.CERT_NONE
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13's default, which such certificates do not meet
     app = web.Application()
     app.router.add_get("/{path:.*}", answer)

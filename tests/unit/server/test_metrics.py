@@ -24,6 +24,7 @@ PAGE = [
     "fl_job_round_timeout_seconds",
     "fl_round_start_timestamp_seconds",
     "fl_round_deadline_timestamp_seconds",
+    "fl_job_rounds_missing_silos_in_a_row",
     "fl_round_clients",
     "fl_round_examples",
     "fl_model_loss",

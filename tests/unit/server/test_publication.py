@@ -79,7 +79,7 @@ def test_counts_of_the_open_round_are_not_in_the_status(stage: Stage) -> None:
     assert stage.publication.status(view()).keys() == {
         *("job", "namespace", "uid", "epoch", "phase", "reason", "message", "round", "attempt", "total"),
         *("members", "connected", "invited", "secondsToDeadline", "metrics", "history", "model", "output", "bytes"),
-        *("copying", "curve"),
+        *("copying", "curve", "secondsToEnd"),
     }
 
 
@@ -255,25 +255,62 @@ def test_a_history_that_cannot_be_written_is_counted_and_the_round_goes_on(
     assert 'fl_checkpoint_failures_total{fl_job="trial",fl_namespace="oncology",reason="disk_full"} 1.0' in metrics
 
 
-def deadline(stage: Stage, phase: str) -> float:
-    (line,) = re.findall(
-        r"^fl_round_deadline_timestamp_seconds.* (.+)$", stage.publication.exposition(view(phase)).decode(), re.M
-    )
-    return float(line)
+def value_of(stage: Stage, series: str, phase: str, **changes: Any) -> float:
+    text = stage.publication.exposition(view(phase, **{"seconds_left": None, **changes})).decode()
+    (value,) = re.findall(rf"^{series}.* (.+)$", text, re.M)
+    return float(value)
+
+
+def deadline(stage: Stage, phase: str, **changes: Any) -> float:
+    return value_of(stage, "fl_round_deadline_timestamp_seconds", phase, **changes)
 
 
 def test_a_step_that_hangs_keeps_its_deadline(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [1_000_000.0]
     monkeypatch.setattr("umbel.server.telemetry.publication.time.time", lambda: clock[0])
-    spec = job().spec
     stage.publication.training_opened()
-    trained = 1_000_000.0 + spec.rounds.timeout_seconds
+    trained = 1_000_600.0
     clock[0] += 10_000
     assert [deadline(stage, phase) for phase in ("Training", "Closing")] == [trained, trained]
     stage.publication.evaluation_opened()
-    evaluated = 1_010_000.0 + spec.evaluation.timeout_seconds
+    evaluated = 1_010_120.0
     clock[0] += 10_000
     assert [deadline(stage, phase) for phase in ("Evaluating", "Releasing")] == [evaluated, evaluated]
+
+
+def test_the_deadline_follows_edited_timeouts(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("umbel.server.telemetry.publication.time.time", lambda: 1_000_000.0)
+    stage.publication.training_opened()
+    assert deadline(stage, "Training", timeout=60, seconds_left=600) == 1_000_600, "shorter from the next round on"
+    assert deadline(stage, "Training", timeout=7200, seconds_left=7200) == 1_007_200
+    assert value_of(stage, "fl_job_round_timeout_seconds", "Training", timeout=7200) == 7200 + 120
+    stage.publication.training_opened()
+    assert deadline(stage, "Training", timeout=60, seconds_left=60) == 1_000_060
+
+
+def test_waiting_for_keys_is_no_hang_for_one_more_timeout(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = [1_000_000.0]
+    monkeypatch.setattr("umbel.server.telemetry.publication.time.time", lambda: clock[0])
+    stage.publication.training_opened()
+    clock[0] += 900
+    assert deadline(stage, "Closing", reason="Unmasking") == 1_000_900
+    assert deadline(stage, "Closing") == 1_000_900
+    clock[0] += 10_000
+    assert deadline(stage, "Closing", reason="Unmasking") == 1_001_200
+
+
+@pytest.mark.parametrize(
+    ("phase", "count"), [("train", "rounds_without_a_silo"), ("evaluate", "rounds_with_late_evaluations")]
+)
+def test_rounds_that_lack_a_silo_are_counted_once_they_are_released(stage: Stage, phase: str, count: str) -> None:
+    series = f'fl_job_rounds_missing_silos_in_a_row.*phase="{phase}"'
+    shown = [value_of(stage, series, step, **{count: 2}) for step in ("Closing", "Evaluating", "Releasing", "Training")]
+    assert shown == [0, 0, 0, 2]
+
+
+def test_the_status_has_the_expected_end_once_it_is_known(stage: Stage) -> None:
+    assert stage.publication.status(view())["secondsToEnd"] is None
+    assert stage.publication.status(view(seconds_to_end=86400.04))["secondsToEnd"] == 86400.0
 
 
 @pytest.mark.parametrize("phase", ["Gathering", "Suspended", "Complete", "Failed"])

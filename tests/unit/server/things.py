@@ -76,6 +76,8 @@ def view(phase: str = "Training", **changes: Any) -> View:
         "seconds_left": 12.34 if phase == "Training" else None,
         "reason": "RoundOpen",
         "message": "",
+        "timeout": 600.0,
+        "evaluation_timeout": 120.0,
     }
     return View(**{**values, **changes})
 

@@ -36,7 +36,8 @@ OUTCOMES = ("full", "partial", "declined", "timed_out", "lost")
 METHODS = ("GetModel", "PutUpdate", "PutEvaluation")
 CODES = ("OK", "NOT_FOUND", "PERMISSION_DENIED", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "UNAVAILABLE")
 REJECTED = tuple(pb.RejectReason.keys()[1:])  # without the first one, which means that there is no reason
-SECONDS = (0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)
+SECONDS: tuple[float, ...] = (0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)
+SECONDS += tuple(3600 * hours for hours in (2, 3, 4, 6, 8, 12, 24, 48))
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,10 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_round_start_timestamp_seconds": _gauge("Unix time when the last released round opened."),
     "fl_job_round_timeout_seconds": _gauge("Time limit of a round, for training plus evaluation."),
     "fl_round_deadline_timestamp_seconds": _gauge("Unix time of the current deadline; 0 if no round is open."),
+    "fl_job_rounds_missing_silos_in_a_row": _gauge(
+        "Rounds in a row that lack a silo's update, or its evaluation. 0 unless every round asks every silo.",
+        phase=RELEASED,
+    ),
     "fl_round_clients": _gauge("Members of the last released round.", buffered=True, stage=("invited", *OUTCOMES)),
     "fl_round_examples": _gauge("Examples behind the last released round.", buffered=True, when_known=True),
     "fl_model_loss": _gauge("Released mean loss of the model.", buffered=True, when_known=True, phase=RELEASED),

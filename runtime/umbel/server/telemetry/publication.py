@@ -8,16 +8,17 @@ Results by silo are only in ``history.jsonl`` and the state file.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from umbel.aggregation.departures import unexplained
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
-from umbel.rounds.reasons import RELEASING
+from umbel.rounds.reasons import RELEASING, UNMASKING
 from umbel.rounds.view import View
 from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.storage.checkpoint import FULL, CheckpointInfo
@@ -30,7 +31,31 @@ from umbel.server.telemetry.tracing import NoTraces, Traces
 from umbel.server.telemetry.traffic import Traffic
 
 TERMINAL = ("Complete", "Failed")
-OPEN = ("Training", "Closing", "Evaluating", "Releasing")
+UNRELEASED = ("Closing", "Evaluating", "Releasing")
+OPEN = ("Training", *UNRELEASED)
+MISSING_SILOS = "fl_job_rounds_missing_silos_in_a_row"
+
+
+@dataclass(slots=True)
+class OpenStep:
+    """The latest training or evaluation. ``opened`` and ``deadline`` are Unix times."""
+
+    opened: float
+    evaluation: bool
+    deadline: float = 0.0
+
+    def update_deadline(self, view: View, now: float) -> float:
+        """Returns when the step has to end. If it hangs, that time stays, and an alert sees that it has passed."""
+        timeout = view.evaluation_timeout if self.evaluation else view.timeout
+        deadline = self.opened + timeout
+        if view.seconds_left:
+            # The step may have opened with a longer timeout than today's.
+            deadline = max(deadline, math.floor(now + view.seconds_left))
+        elif view.reason == UNMASKING:
+            # Waiting for the silos' keys is no hang. It ends well within another timeout.
+            deadline = max(deadline, min(now, deadline + view.timeout))
+        self.deadline = max(self.deadline, deadline)
+        return self.deadline
 
 
 class Publication:
@@ -58,8 +83,9 @@ class Publication:
     ) -> None:
         self.silos = silos or SiloTable()
         self.ended_was_read = asyncio.Event()
-        self._timeouts = (job.spec.rounds.timeout_seconds, _evaluation_seconds(job))  # (training, evaluation)
-        self._deadline = 0.0  # when the latest training or evaluation has to end, in Unix time
+        self._evaluates = bool(job.spec.evaluation.every_rounds)
+        self._may_end_early = bool(job.spec.app.script) or job.spec.rounds.stop_when.metric is not None
+        self._step = OpenStep(0.0, evaluation=False)
         self._identity = {"job": job.metadata.name, "namespace": job.metadata.namespace, "uid": uid, "epoch": epoch}
         self._privacy = _privacy(job)
         self._history = history
@@ -114,10 +140,10 @@ class Publication:
     # ---- within a round
 
     def training_opened(self) -> None:
-        self._deadline = time.time() + self._timeouts[0]
+        self._step = OpenStep(time.time(), evaluation=False)
 
     def evaluation_opened(self) -> None:
-        self._deadline = time.time() + self._timeouts[1]
+        self._step = OpenStep(time.time(), evaluation=True)
 
     # ---- release
 
@@ -192,6 +218,8 @@ class Publication:
             "invited": view.invited,
             **({"silos": [row.as_json() for row in rows]} if rows else {}),
             "secondsToDeadline": None if left is None else round(left, 1),
+            "secondsToEnd": None if view.seconds_to_end is None else round(view.seconds_to_end, 1),
+            **({"mayEndEarly": True} if self._may_end_early else {}),
             "metrics": self._shown.latest,
             "history": self._shown.pooled_rounds(),
             "curve": list(self._shown.curve),
@@ -229,15 +257,14 @@ class Publication:
         self._metrics.set("fl_job_rounds_target", view.round if view.phase == "Complete" else view.total)
         self._metrics.set("fl_silos", view.connected, state="connected")
         self._metrics.set("fl_silos", max(0, view.members - view.connected), state="absent")
-        self._metrics.set("fl_job_round_timeout_seconds", sum(self._timeouts))
-        # If a step hangs, its deadline stays, and an alert sees that it has passed.
-        self._metrics.set("fl_round_deadline_timestamp_seconds", self._deadline if view.phase in OPEN else 0.0)
+        self._metrics.set("fl_job_round_timeout_seconds", view.timeout + view.evaluation_timeout * self._evaluates)
+        deadline = self._step.update_deadline(view, time.time()) if view.phase in OPEN else 0.0
+        self._metrics.set("fl_round_deadline_timestamp_seconds", deadline)
+        # The engine counts before the round is released, and all numbers of a round have to appear at once.
+        if view.phase not in UNRELEASED:
+            self._metrics.set(MISSING_SILOS, view.rounds_without_a_silo, phase="train")
+            self._metrics.set(MISSING_SILOS, view.rounds_with_late_evaluations, phase="evaluate")
         return self._metrics.text()
-
-
-def _evaluation_seconds(job: FederatedJob) -> float:
-    evaluation = job.spec.evaluation
-    return (evaluation.timeout_seconds or 0) if evaluation.every_rounds else 0.0
 
 
 def _privacy(job: FederatedJob) -> dict[str, Any]:

@@ -1,0 +1,21 @@
+# Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
+groups:
+  {{- if or (.Values.alerts.clientLate).enabled }}
+  - name: umbel-silo
+    rules:
+      {{- if (.Values.alerts.clientLate).enabled }}
+      - alert: UmbelClientLate
+        expr: >-
+          fl_agent_late_task_needed_seconds
+          and fl_agent_deadlines_missed_in_a_row >= {{ .Values.alerts.clientLate.rounds }}
+        for: {{ .Values.alerts.clientLate.for }}
+        labels:
+          severity: {{ .Values.alerts.clientLate.severity | quote }}
+        annotations:
+          summary: >-
+            A client of this silo misses its deadlines
+          description: >-
+            A client's {{`{{ $labels.task }}`}} is too late round after round, and does not count. It last needed at least {{`{{ $value | humanizeDuration }}`}}, and its job allows {{`{{ with printf "fl_agent_late_task_allowed_seconds{instance=%q,task=%q}" $labels.instance $labels.task | query }}`}}{{`{{ . | first | value | humanizeDuration }}`}}{{`{{ end }}`}}.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelClientLate.md" | quote }}
+      {{- end }}
+  {{- end }}

@@ -1,0 +1,58 @@
+"""An agent shows its own silo which deadlines the clients in its directory have missed."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.client.lateness import FILE, Lateness
+from umbel_operator.agent.backends.local import directory
+from umbel_operator.agent.backends.local.records import Owner
+from umbel_operator.agent.lateness import FolderReader, LatenessWatch
+from umbel_operator.agent.metrics import AgentMetrics
+
+NAMES = ("deadlines_missed_in_a_row", "late_task_allowed_seconds", "late_task_needed_seconds")
+
+
+class Silo:
+    def __init__(self, path: Path) -> None:
+        (path / "clients").mkdir()
+        self.directory = directory.StateDirectory(path)
+        self.metrics = AgentMetrics("1")
+        self.watch = LatenessWatch(FolderReader(self.directory), self.metrics)
+
+    def make_state(self, client: str, *, retained: bool = False) -> Path:
+        owner = replace(Owner(client, "trial", "oncology", "0" * 36), retained=retained)
+        directory.make(self.directory.folder(owner), owner, b"key")
+        return self.directory.folder(owner) / directory.STATE
+
+    async def shown(self, *clients: str, task: str = "training") -> list[float | None]:
+        await self.watch.update(clients)
+        return [self.metrics.registry.get_sample_value(f"fl_agent_{name}", {"task": task}) for name in NAMES]
+
+
+async def test_the_client_that_has_missed_the_most_is_shown_without_its_name(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    slow = Lateness(silo.make_state("slow"))
+    slow.missed(1, evaluation=False, allowed_seconds=20, needed_seconds=44)
+    slow.missed(2, evaluation=False, allowed_seconds=20, needed_seconds=45)
+    Lateness(silo.make_state("unlucky")).missed(9, evaluation=False, allowed_seconds=600, needed_seconds=None)
+    assert await silo.shown("slow", "unlucky") == [2, 20, 45]
+    assert b"slow" not in silo.metrics.text()
+    assert await silo.shown("slow", "unlucky", task="evaluation") == [0, 0, 0]
+    slow.in_time(evaluation=False)
+    assert await silo.shown("slow", "unlucky") == [1, 600, 600]
+    assert await silo.shown("slow") == [0, 0, 0], "the other job has ended"
+
+
+async def test_what_an_earlier_job_has_left_does_not_count(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    Lateness(silo.make_state("slow", retained=True)).missed(1, evaluation=False, allowed_seconds=20, needed_seconds=45)
+    assert await silo.shown("slow") == [0, 0, 0]
+
+
+async def test_a_pipe_in_place_of_the_file_is_not_waited_for(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    os.mkfifo(silo.make_state("odd") / FILE)
+    assert await silo.shown("odd") == [0, 0, 0]
