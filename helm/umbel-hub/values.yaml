@@ -275,7 +275,7 @@ alerts:
     for: "0m"
     # Its label severity.
     severity: "critical"
-    # Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
+    # Abandoned attempts in a row. One is enough if no round is committed in the next 30 minutes.
     rounds: 3
     # How long the alert keeps firing after the job has ended.
     endedSeconds: 3600
@@ -289,7 +289,7 @@ alerts:
     severity: "warning"
     # The share of rejected updates among all that arrived.
     ratio: 0.2
-    # The time over which they are counted; longer than a round.
+    # The time over which they are counted. For longer rounds it grows, up to two days.
     window: "1h"
   # UmbelWaitingForSilos: No round of fl_namespace/fl_job can open.
   waitingForSilos:
@@ -309,6 +309,16 @@ alerts:
     severity: "warning"
     # How long the alert keeps firing after the job has ended.
     endedSeconds: 3600
+  # UmbelSilosMissing: Silos of fl_namespace/fl_job miss their rounds.
+  silosMissing:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "0m"
+    # Its label severity.
+    severity: "warning"
+    # Rounds in a row that lack a silo's update, or its evaluation.
+    rounds: 2
   # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old.
   checkpointOld:
     # Whether it is there.
@@ -355,7 +365,7 @@ alerts:
     for: "0m"
     # Its label severity.
     severity: "warning"
-    # Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.
+    # Rounds in a row with a withheld metric; at most 20. Two are enough after six hours.
     rounds: 10
     # How long the alert keeps firing after the job has ended.
     endedSeconds: 3600

@@ -63,7 +63,7 @@ def test_the_api_server_accepts_monitors_and_rules_unchanged(api: _api.Api, char
             kept = apply(api, obj)
             assert kept["spec"] == obj["spec"], "no field is dropped, and none is filled in"
             kinds.add(obj["kind"])
-    assert kinds == ({"ServiceMonitor", "PrometheusRule"} if chart == charts.HUB else {"PodMonitor"})
+    assert kinds == ({"ServiceMonitor", "PrometheusRule"} if chart == charts.HUB else {"PodMonitor", "PrometheusRule"})
 
 
 def test_helm_installs_all_that_is_optional(api: _api.Api) -> None:
@@ -77,6 +77,7 @@ def test_helm_installs_all_that_is_optional(api: _api.Api) -> None:
         "poddisruptionbudget.policy/umbel-operator",
         "podmonitor.monitoring.coreos.com/umbel-silo-agent",
         "prometheusrule.monitoring.coreos.com/umbel",
+        "prometheusrule.monitoring.coreos.com/umbel-silo-agent",
         "servicemonitor.monitoring.coreos.com/umbel-operator",
         "servicemonitor.monitoring.coreos.com/umbel-servers",
     ]

@@ -29,7 +29,7 @@ EVERYTHING = {
         *("--set=prometheusRule.enabled=true", "--set=dashboards.enabled=true"),
         "--set=tracing.endpoint=http://collector:4318",
     ],
-    charts.SILO: [*SITE, "--set=podMonitor.enabled=true", "--set=dashboards.enabled=true"],
+    charts.SILO: [*SITE, *(f"--set={name}.enabled=true" for name in ("podMonitor", "prometheusRule", "dashboards"))],
 }
 
 

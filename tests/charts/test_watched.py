@@ -43,6 +43,7 @@ FAULTS = {
 # saves in whole updates.
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind the last round A", "Bytes moved B"}
 STEADY |= {"Silos of the job B", "Last round A"}  # the number of its silos, which all deliver in every round
+STEADY |= {"Rounds in a row without a silo A"}  # the third silo may join before or after a round that it would miss
 STEADY |= {"Jobs queued A", "Approvals pending A"}  # it is the only job, and its silos approve automatically
 # What says that there is a job, and that it has ended.
 COURSE = {"Job A", "Jobs A", "Jobs by phase A", "Active for A"}
@@ -91,7 +92,8 @@ def play(scene: Scene) -> None:
     servers, operator = (obj for obj in monitors(charts.HUB, HUB, SYSTEM) if obj["kind"] == "ServiceMonitor")
     if servers["metadata"]["name"] == "umbel-operator":
         servers, operator = operator, servers
-    (agent,) = monitors(charts.SILO, "umbel-silo", LAST, "--set=site.silo=x", "--set=hub.existingSecret=x")
+    of_silo = monitors(charts.SILO, "umbel-silo", LAST, "--set=site.silo=x", "--set=hub.existingSecret=x")
+    (agent,) = (obj for obj in of_silo if obj["kind"] == "PodMonitor")
     install_hub(installed)
     hub.target("operator", one(installed, installed.node, operator))
     hub.until("fl_jobs_unlisted", 0)

@@ -317,6 +317,23 @@ class Kube:
                 raise error_of(response, text)
             return json.loads(text)
 
+    async def read_log(
+        self, pod: str, container: str, namespace: str, *, since_seconds: int | None = None
+    ) -> AsyncIterator[bytes]:
+        """Yields a container's log in blocks, or only its last ``since_seconds``. Raises ApiError."""
+        params = {"container": container}
+        if since_seconds is not None:
+            params["sinceSeconds"] = str(since_seconds)
+        within = aiohttp.ClientTimeout(total=CALL_SECONDS)
+        try:
+            async with self._connection.call("GET", f"{POD.path(namespace, pod)}/log", params, within=within) as answer:
+                if answer.status >= 400:
+                    raise error_of(answer, await answer.text())
+                async for block in answer.content.iter_any():
+                    yield block
+        except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
+
     def command(self, pod: str, container: str, namespace: str, words: Sequence[str]) -> Any:
         """Runs a command in a container. Returns a context manager for the websocket with its output."""
         params = [("container", container), ("stdout", "true"), ("stderr", "true")]
