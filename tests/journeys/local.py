@@ -36,6 +36,7 @@ class LocalRun(Place):
         assert self.run.wait(PATIENCE) in (0, 1), self.story()
         facts = json.loads((self.run.path / "run.json").read_text())
         warnings = re.findall(r"^warning: (.*)", self.run.said(), re.MULTILINE)
+        warnings += re.findall(r"^.* lacked a late silo.*", self.run.said(), re.MULTILINE)
         result = result_in(self.run.path / "result.json") or result_in(self.run.path / "model.safetensors")
         return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result)
 

@@ -281,7 +281,8 @@ class TaskRunner:
             work.call = loop.create_task(self._call_code(running))
             work.call.add_done_callback(self._call_ended)
             self._set_timers()
-            if running.task.phase == pb.TRAIN:
+            only_ends_script = 0 < running.task.rounds < running.task.round
+            if running.task.phase == pb.TRAIN and not only_ends_script:
                 self._reports.announce(running, "starts")
         else:
             self._reports.announce(running, "is kept from an earlier attempt")
