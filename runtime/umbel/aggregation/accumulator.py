@@ -34,6 +34,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation.value_sum import BITS, ValueSum, integer_weights, positions_of, weighted_digits
 from umbel.common import cores
+from umbel.fused import loops
 from umbel.tensors.layout import Layout, Region
 
 BLOCK = 64 * 1024  # values; a block and its products fit into the second-level cache
@@ -184,6 +185,8 @@ class Accumulator:
     ) -> None:
         """``scratch``: a row for the products, and with ``rests`` a second one. ``overwrite``: as for `_add_rows`."""
         offset = self._magic
+        if rests is None and loops.add_to_sum(values, factor, offset, total, overwrite=overwrite):
+            return
         in_place = overwrite and rests is None
         products = total.view(np.float64) if in_place else scratch[0, : len(values)]
         products[...] = values  # to float64 before multiplying: a float32 product would be rounded twice
@@ -265,8 +268,10 @@ class Accumulator:
 
     def _read(self, total: NDArray[np.int64], offset: float, out: Floats) -> Floats:
         out = out[: len(total)]
-        np.subtract(total, _pattern(offset, -1 if self._loaded else self.members - 1), out=out.view(np.int64))
-        out -= offset
+        patterns = _pattern(offset, -1 if self._loaded else self.members - 1)
+        if not loops.read_sum(total, patterns, offset, out):
+            np.subtract(total, patterns, out=out.view(np.int64))
+            out -= offset
         return out
 
     def clear(self) -> None:

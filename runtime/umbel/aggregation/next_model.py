@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
 from umbel.aggregation.strategy import Aggregate, Floats, Strategy
+from umbel.fused import loops
 from umbel.tensors.layout import FLOATS, Layout, Region, is_float
 
 Bytes = NDArray[np.uint8]
@@ -81,8 +82,7 @@ def next_model(
                     if only_masters:
                         new[...] = old
                     else:
-                        new[...] = master
-                        finite &= is_finite(new)
+                        finite &= _round_master(master, new)
                 elif region.trained or region.dtype not in FLOATS:
                     finite &= _move(old, change, new)
                 else:
@@ -105,12 +105,22 @@ def trained_mean(accumulator: MeanSource) -> Floats:
 
 def _move(old: Values, change: Floats, new: Values) -> bool:
     """Set ``new`` to ``old`` + ``change``, which is overwritten. Returns whether the result is finite."""
+    if old is new and (finite := loops.move_weights(new, change)) is not None:
+        return finite
     if is_float(new.dtype):
         change += old
         new[...] = change
         return is_finite(new)
     new[...] = _integers(old, change)
     return True
+
+
+def _round_master(master: Values, weights: Values) -> bool:
+    """Returns whether the rounded weights are finite."""
+    if (finite := loops.round_master(master, weights)) is not None:
+        return finite
+    weights[...] = master
+    return is_finite(weights)
 
 
 def _integers(old: Values, change: Floats) -> NDArray[np.int64]:
@@ -130,10 +140,12 @@ def _integers(old: Values, change: Floats) -> NDArray[np.int64]:
 
 
 def _blocks(region: Region, down: Layout, up: Layout, model: Bytes, out: Bytes) -> Iterator[tuple[int, Values, Values]]:
-    """Yields (start within the region, old values, new values) for at most `BLOCK` values each."""
+    """Yields (start within the region, old values, new values) for at most `BLOCK` values each. If ``out`` is
+    ``model``, the old and the new values are one object."""
     for place, old, new in _runs(region, down, up, model, out):
         for start in range(0, len(old), BLOCK):
-            yield place + start, old[start : start + BLOCK], new[start : start + BLOCK]
+            block = old[start : start + BLOCK]
+            yield place + start, block, block if out is model else new[start : start + BLOCK]
 
 
 def _runs(region: Region, down: Layout, up: Layout, model: Bytes, out: Bytes) -> Iterator[tuple[int, Values, Values]]:

@@ -9,6 +9,7 @@ import numpy as np
 
 from umbel.aggregation.strategy import Aggregate, Floats
 from umbel.algorithms.stateful import Stateful
+from umbel.fused import loops
 
 
 class FedAvgM(Stateful):
@@ -30,6 +31,8 @@ class DiLoCo(FedAvgM):
 
     def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
         momentum = self.arrays["momentum"][where]
+        if loops.step_nesterov(mean, momentum, self.parameters["momentum"], self.rate):
+            return mean
         momentum *= self.parameters["momentum"]
         momentum += mean
         mean += self.parameters["momentum"] * momentum

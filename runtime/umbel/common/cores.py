@@ -1,4 +1,4 @@
-"""Spreads independent work over a server's cores. In any other process it is done in the caller's thread."""
+"""Spreads independent work over cores. Unless a process has called `use`, it is done in the caller's thread."""
 
 from __future__ import annotations
 

@@ -9,14 +9,17 @@ The work is done in pieces, so a silo needs memory only for the residual and the
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import accumulate
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.common import cores
 from umbel.core.silo_state import RESIDUAL
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch, TrainedBatch, row
 from umbel.core.topk_error_feedback import GRADIENTS, WEIGHTS, largest_sent
+from umbel.fused import loops
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import Layout
@@ -36,6 +39,8 @@ class Int4Updates:
         pieces = list(codecs.pieces(codecs.INT4, job.query.up))
         self._encoded_pieces = [piece for piece in pieces if piece.is_encoded]
         self._exact_pieces = [piece for piece in pieces if not piece.is_encoded]
+        counts = (piece.values.stop - piece.values.start for piece in self._encoded_pieces)
+        self._residual_starts = [0, *accumulate(counts)]
 
         # Buffers, and tensors of a dtype that the codec does not take, travel with all their bits.
         encoded_dtypes = {piece.region.dtype for piece in self._encoded_pieces}
@@ -75,30 +80,19 @@ class Int4Updates:
     ) -> None:
         """Encodes the update plus the residual into ``reply``, and leaves the rounding error in ``residual``."""
         limit = largest_sent(self._job.max_abs)
-        start = 0
-        for piece in self._encoded_pieces:
+
+        def encode_piece(index: int) -> None:
+            piece = self._encoded_pieces[index]
             region = self._trained_regions[piece.region.dtype]
-            working_dtype = np.float64 if region.dtype == "float64" else np.float32
-            with np.errstate(all="ignore"):  # the server refuses what is not finite
-                update: NDArray[Any] = region.of(result)[piece.values].astype(working_dtype)
-                if is_gradient:
-                    update = -update
-                else:
-                    update -= region.of(received)[piece.values].astype(working_dtype, copy=False)
-                end = start + len(update)
-                corrected: NDArray[Any] = residual[start:end].astype(working_dtype)
-                corrected += update
+            mine, theirs = region.of(result)[piece.values], region.of(received)[piece.values]
+            errors = residual[self._residual_starts[index] : self._residual_starts[index + 1]]
+            encoded = reply[piece.bytes]
+            done = loops.Done() if is_gradient else loops.encode_update(mine, theirs, errors, limit, encoded)
+            if done.values < len(mine):
+                rest = slice(done.values, None)
+                _encode(mine[rest], None if is_gradient else theirs[rest], errors[rest], limit, encoded[done.bytes :])
 
-                sent = corrected
-                if not -limit <= corrected.min() <= corrected.max() <= limit:
-                    bound = np.maximum(limit, np.abs(update))  # only the update itself may pass the job's limit
-                    sent = np.clip(corrected, -bound, bound)
-                reply[piece.bytes] = codecs.encode_values(codecs.INT4, sent)
-
-                decoded = codecs.decode_values(codecs.INT4, reply[piece.bytes], len(update))
-                corrected -= decoded.astype(region.dtype, copy=False).astype(working_dtype, copy=False)
-                residual[start:end] = corrected
-            start = end
+        cores.each(encode_piece, range(len(self._encoded_pieces)))
 
     def _write_exact(
         self, result: Bytes, received: Bytes, is_gradient: bool, buffer_values: bool, reply: Bytes
@@ -113,3 +107,28 @@ class Int4Updates:
             end = start + len(reply[piece.bytes])
             reply[piece.bytes] = exact[0, start:end]
             start = end
+
+
+def _encode(
+    result: NDArray[Any], received: NDArray[Any] | None, residual: NDArray[Any], limit: float, encoded: Bytes
+) -> None:
+    """Encodes some values of one dtype, and updates their residual. Without ``received``, the result is a gradient."""
+    working_dtype = np.float64 if result.dtype == np.float64 else np.float32
+    with np.errstate(all="ignore"):  # the server refuses what is not finite
+        update: NDArray[Any] = result.astype(working_dtype)
+        if received is None:
+            update = -update
+        else:
+            update -= received.astype(working_dtype, copy=False)
+        corrected: NDArray[Any] = residual.astype(working_dtype)
+        corrected += update
+
+        sent = corrected
+        if not -limit <= corrected.min() <= corrected.max() <= limit:
+            bound = np.maximum(limit, np.abs(update))  # only the update itself may pass the job's limit
+            sent = np.clip(corrected, -bound, bound)
+        encoded[:] = codecs.encode_values(codecs.INT4, sent)
+
+        decoded = codecs.decode_values(codecs.INT4, encoded, len(update))
+        corrected -= decoded.astype(result.dtype, copy=False).astype(working_dtype, copy=False)
+        residual[:] = corrected

@@ -13,6 +13,8 @@ import math
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.fused import loops
+
 GROUP = 64  # values with one scale
 SCALE_BYTES = 2
 LEVELS = 7
@@ -54,6 +56,12 @@ def pack(blocks: Floats) -> bytes:
 def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> float:
     """Decodes ``data``, which has whole blocks of ``size`` values, and overwrites it. Returns the allowance for the
     squared rounding error, as every decoder does. It is 0, because the sender makes up for that error."""
+    if size == loops.BLOCK:
+        done = loops.decode(data, into)
+        data[: done.bytes] = 0
+        data, into = data[done.bytes :], into[done.values :]
+        if not len(data):
+            return 0.0
     rows = data.reshape(-1, block_length(size))
     groups = math.ceil(size / GROUP)
     scales = np.ascontiguousarray(rows[:, : SCALE_BYTES * groups]).view("bfloat16").astype(np.float32)

@@ -16,9 +16,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.common import cores
+from umbel.fused import loops
 from umbel.tensors import codecs
 from umbel.tensors.codecs import INT4, Flat
 from umbel.tensors.layout import Layout
+
+PIECES_AT_ONCE = 32  # that a silo adds between two turns of its event loop; NumPy needs up to 0.1 s for them
 
 
 def advance(layout: Layout, model: Flat, masters: Mapping[str, NDArray[Any]], difference: Flat) -> bool:
@@ -29,30 +32,47 @@ def advance(layout: Layout, model: Flat, masters: Mapping[str, NDArray[Any]], di
         values: NDArray[Any] = piece.region.of(model)[piece.values]
         with np.errstate(all="ignore"):
             if piece.is_encoded:
-                master = masters[piece.region.dtype][piece.values]
-                difference[piece.bytes] = codecs.encode_values(INT4, master - values.astype(master.dtype, copy=False))
-                _add(difference[piece.bytes], values)
-            else:
-                if piece.region.trained:
-                    values[...] = masters[piece.region.dtype][piece.values]
-                difference[piece.bytes] = values.view(np.uint8)
+                return _advance_encoded(masters[piece.region.dtype][piece.values], values, difference[piece.bytes])
+            if piece.region.trained:
+                values[...] = masters[piece.region.dtype][piece.values]
+            difference[piece.bytes] = values.view(np.uint8)
             return not piece.region.trained or bool(np.isfinite(values).all())
 
     return all(cores.each(advance_piece, list(codecs.pieces(INT4, layout))))
 
 
 def apply(layout: Layout, model: Flat, difference: Flat) -> Iterator[None]:
-    """Turns a model into the next version. It yields after each piece, so that an event loop can go on."""
-    for piece in codecs.pieces(INT4, layout):
+    """Turns a model into the next version. It yields after every few pieces, so that an event loop can go on."""
+
+    def apply_piece(piece: codecs.Piece) -> None:
         values: NDArray[Any] = piece.region.of(model)[piece.values]
         if piece.is_encoded:
             _add(difference[piece.bytes], values)
         else:
             values.view(np.uint8)[...] = difference[piece.bytes]
+
+    pieces = list(codecs.pieces(INT4, layout))
+    for start in range(0, len(pieces), PIECES_AT_ONCE):
+        cores.each(apply_piece, pieces[start : start + PIECES_AT_ONCE])
         yield
 
 
+def _advance_encoded(master: NDArray[Any], values: NDArray[Any], encoded: Flat) -> bool:
+    """Returns whether the new ``values`` are finite."""
+    done = loops.advance_weights(master, values, encoded)
+    if done.values == len(values):
+        return True
+    master, values, encoded = master[done.values :], values[done.values :], encoded[done.bytes :]
+    encoded[:] = codecs.encode_values(INT4, master - values.astype(master.dtype, copy=False))
+    _add(encoded, values)
+    return bool(np.isfinite(values).all())
+
+
 def _add(encoded: Flat, values: NDArray[Any]) -> None:
+    done = loops.add_difference(encoded, values)
+    if done.values == len(values):
+        return
+    values, encoded = values[done.values :], encoded[done.bytes :]
     wide = np.float64 if values.dtype == np.float64 else np.float32
     with np.errstate(all="ignore"):
         total: NDArray[Any] = values.astype(wide, copy=False)
