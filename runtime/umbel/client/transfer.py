@@ -14,6 +14,7 @@ from functools import cached_property
 import numpy as np
 import xxhash
 
+from umbel.client import fused_loops
 from umbel.client.usercode.memory import Buffers
 from umbel.core.task_batch import JoinedJob
 from umbel.tensors import codecs, model_difference
@@ -44,6 +45,7 @@ class Transfer:
 
     def frames(self, *, gradients: bool, buffer_values: bool = False) -> Iterator[memoryview]:
         """Yields the update in pieces. This may be repeated until the user's code is called again."""
+        fused_loops.start_for_receiving(self.job)
         _, working, reply = self._buffers
         if reply is None:
             frames = self._difference.frames(working, self.model, gradients=gradients, buffer_values=buffer_values)

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
-from umbel.manifest.fields.kubernetes import SERVER_MEMORY, SILO_MEMORY, SILO_VOLUME, Resources
+from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, Resources
 from umbel.manifest.fields.quantity import parse
 from umbel.sizing import machine, silo
-from umbel.sizing.job import JobNeeds, Transfers, job_needs, most_ranks, ranks_in
+from umbel.sizing.job import JobNeeds, Transfers, job_needs, memory_limit, most_ranks, ranks_in
+from umbel.sizing.job import server_limit as server_limit
 from umbel.tensors.layout import Layout
 
 MEMORY_SETTING = "spec.server.resources.limits.memory"
@@ -29,7 +30,7 @@ def resource_warnings(job: FederatedJob, needs: JobNeeds) -> list[str]:
     if not spec.pool:
         selected = spec.silo_selector.resources if spec.silo_selector else None
         resources = [one.resources for one in spec.silos] or [selected or Resources()]
-        lowest = min(_memory_limit(one, SILO_MEMORY) for one in resources if ranks_in(one) == most_ranks(job))
+        lowest = min(memory_limit(one, SILO_MEMORY) for one in resources if ranks_in(one) == most_ranks(job))
         found.append(needs.silo.memory.shortfall(silo.MEMORY_SETTING, lowest))
         volume = needs.silo.volume
         setting = f"{silo.VOLUME_SETTING}, if it is not set"
@@ -71,19 +72,8 @@ def check_server(job: FederatedJob, layout: Layout, space: float) -> str:
     return message
 
 
-def server_limit(job: FederatedJob) -> int:
-    """Returns the memory limit of the server's pod."""
-    return _memory_limit(job.spec.server.resources, SERVER_MEMORY)
-
-
 def _server_shortfalls(job: FederatedJob, needs: JobNeeds, memory: float, space: float) -> list[str]:
     of_memory = needs.server_memory.shortfall(MEMORY_SETTING, memory)
     if of_memory and job.spec.server.spool != "Encrypted":
         of_memory += SPOOL
     return [of_memory, needs.server_volume.shortfall(VOLUME_SETTING, space)]
-
-
-def _memory_limit(resources: Resources, default: str) -> int:
-    """A default limit is raised to the request."""
-    given = resources.limits.get("memory")
-    return int(parse(given) if given else max(parse(default), parse(resources.requests.get("memory", 0))))

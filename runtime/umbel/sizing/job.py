@@ -5,20 +5,21 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from umbel.aggregation.query import Query, trained
+from umbel.aggregation.query import trained
 from umbel.aggregation.single_updates import SingleUpdateStrategy
-from umbel.aggregation.strategy import Strategy
 from umbel.algorithms import BUILT_IN, create, query_of, strategy_of
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.stateful import Stateful
 from umbel.core.global_model import master_dtype
 from umbel.job import FederatedJob
-from umbel.manifest.fields.kubernetes import Resources
+from umbel.manifest.fields.kubernetes import SERVER_MEMORY, Resources
 from umbel.manifest.fields.quantity import parse
 from umbel.secure_aggregation.update_words import length_of
-from umbel.sizing import buffers
+from umbel.sizing import buffers, kernels
 from umbel.sizing.need import MIB, Need
-from umbel.sizing.silo import SiloNeeds, silo_needs
+from umbel.sizing.round_time import RoundWork
+from umbel.sizing.silo import ADAMW_COPIES, SiloNeeds, silo_needs, state_bytes
+from umbel.sizing.spare_memory import Demand, SpareMemory, divide_spare_memory
 from umbel.tensors import codecs
 from umbel.tensors.layout import FRAME_BYTES, HALVES, Layout
 
@@ -45,6 +46,8 @@ class Transfers:
         up: The bytes that a silo uploads.
         at_once: How many uploads the server receives at a time.
         updates: How many uploads the round needs.
+        usual_at_once: What ``at_once`` is for a server without a memory limit of its own.
+        limit_for_all: See `SpareMemory`.
     """
 
     down: int
@@ -52,6 +55,8 @@ class Transfers:
     up: int
     at_once: int
     updates: int
+    usual_at_once: int = 0
+    limit_for_all: int = 0
 
     def seconds(self, link: float) -> float:
         """Returns the time that they take if each silo's link carries ``link`` bytes per second, and the server's link
@@ -67,24 +72,47 @@ class JobNeeds:
     server_volume: Need
     silo: SiloNeeds
     transfers: Transfers
+    work: RoundWork
 
 
 def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0) -> JobNeeds:
-    """Returns the needs of a resolved job whose shared model has this layout.
+    """Returns the needs of a resolved job whose shared model has this layout, under the manifest's memory limit.
 
     A strategy class of the user's is not imported, and counts as FedAvg. Its own state comes on top.
     ``ranks``: those of each silo, if not the most that the manifest requests.
     """
-    strategy = strategy_of(job) if job.spec.strategy.name in BUILT_IN else create("FedAvg", {})
-    sizes = _ArraySizes(job.over(), strategy, query_of(strategy, layout))
+    sizes = _ArraySizes(job.over(), layout)
     silo = silo_needs(
         sizes.query,
-        client_side_logic=isinstance(strategy, Algorithm),
+        client_side_logic=isinstance(sizes.strategy, Algorithm),
         codec=sizes.update_codec,
+        model_differences=sizes.by_differences,
         ranks=ranks or most_ranks(job),
         script=bool(job.spec.app.script),
     )
-    return JobNeeds(sizes.server_memory(), sizes.server_volume(), silo, sizes.transfers())
+    demand = sizes.demand()
+    spare = divide_spare_memory(demand, server_limit(job), is_own=True)
+    # Outside a pod, a server may have room for Numba although the manifest's limit has none.
+    optional = spare.transfer_bytes + kernels.SERVER_BYTES * bool(demand.kernels)
+    memory = Need(sizes.server_memory().least, demand.required + optional, optional)
+    work = sizes.round_work(server_fuses=bool(demand.kernels), silo_fuses=bool(silo.memory.optional))
+    return JobNeeds(memory, sizes.server_volume(), silo, sizes.transfers(spare), work)
+
+
+def server_demand(job: FederatedJob, layout: Layout) -> Demand:
+    """Returns what the server of a resolved job needs, and what it could use beyond that."""
+    return _ArraySizes(job.over(), layout).demand()
+
+
+def server_limit(job: FederatedJob) -> int:
+    """Returns the memory limit of the server's pod."""
+    return memory_limit(job.spec.server.resources, SERVER_MEMORY)
+
+
+def memory_limit(resources: Resources, default: str) -> int:
+    """A default limit is raised to the request."""
+    limit = resources.limits.get("memory")
+    return int(parse(limit) if limit else max(parse(default), parse(resources.requests.get("memory", 0))))
 
 
 def most_ranks(job: FederatedJob) -> int:
@@ -102,8 +130,10 @@ def ranks_in(resources: Resources) -> int:
 class _ArraySizes:
     """The bytes of the arrays that a job's server holds."""
 
-    def __init__(self, job: FederatedJob, strategy: Strategy, query: Query) -> None:
+    def __init__(self, job: FederatedJob, layout: Layout) -> None:
         spec = job.spec
+        strategy = strategy_of(job) if spec.strategy.name in BUILT_IN else create("FedAvg", {})
+        query = query_of(strategy, layout)
         self.spec = spec
         self.strategy = strategy
         self.query = query
@@ -111,7 +141,7 @@ class _ArraySizes:
         self.members = spec.pool.waiting if spec.pool else max(len(spec.silos), self.updates)
         self.spools = spec.server.spool == "Encrypted"
         self.update_codec = codecs.named(spec.compression.updates)
-        model_codec = codecs.named(spec.compression.model)
+        self.model_codec = model_codec = codecs.named(spec.compression.model)
         self.model = query.broadcast.nbytes
         self.encoded_model = codecs.encoded_length(model_codec, query.broadcast) if model_codec else 0
         self.masked = 8 * length_of(query, strategy, fine=False) if spec.privacy.secure_aggregation else 0
@@ -121,13 +151,55 @@ class _ArraySizes:
         mastered = [region for region in trained(query.down) if region.dtype in HALVES or self.by_differences]
         self.masters = sum(master_dtype(region.dtype).itemsize * region.count for region in mastered)
         # SCAFFOLD keeps the sum and the mean of the vector that it broadcasts.
-        vectors = len(strategy.initial()) if isinstance(strategy, Stateful) else 2 * len(query.broadcasts)
-        self.state = 8 * query.size * vectors
+        self.state_vectors = len(strategy.initial()) if isinstance(strategy, Stateful) else 2 * len(query.broadcasts)
+        self.state = 8 * query.size * self.state_vectors
+        self.checkpoint = query.down.nbytes + self.masters + self.state
 
-    def transfers(self) -> Transfers:
-        at_once = buffers.uploads_at_once(self.update, self.sent, self.members, self.spec.server.upload_bytes)
-        at_once = self.members if self.spools else at_once
-        return Transfers(self.encoded_model or self.model, self.model, self.sent, at_once, self.updates)
+    def transfers(self, spare: SpareMemory) -> Transfers:
+        usual_at_once = self._uploads_at_once(self.spec.server.upload_bytes)
+        at_once = self._uploads_at_once(spare.upload_bytes) if spare.upload_bytes else usual_at_once
+        down = self.encoded_model or self.model
+        return Transfers(down, self.model, self.sent, at_once, self.updates, usual_at_once, spare.limit_for_all)
+
+    def _uploads_at_once(self, upload_bytes: int | None) -> int:
+        if self.spools:
+            return self.members
+        return buffers.uploads_at_once(self.update, self.sent, self.members, upload_bytes)
+
+    def demand(self) -> Demand:
+        spec = self.spec
+        query = self.query
+        uploaders = min(self.members, math.ceil(self.updates * (spec.rounds.over_selection or 2)))
+        # What a strategy class of the user's keeps is unknown, so it is unknown what memory is spare.
+        may_grow = spec.server.upload_bytes is None and spec.strategy.name in BUILT_IN and spec.rounds.total > 0
+        # Finer sums double the accumulators. With masks, they double the masked sum and its two buffers too.
+        finer_sums = WEIGHT_SUM_BYTES * query.size * (1 + len(query.replies)) + 3 * self.masked
+        chosen = kernels.choose_for_server(query.down, self.update_codec, self.model_codec, spec.strategy.name)
+        return Demand(
+            required=self.server_memory().peak,
+            unforeseen=0 if self.spools else finer_sums,
+            kernels=tuple(chosen) if spec.rounds.total else (),
+            members=self.members,
+            uploaders=(uploaders if spec.pool else self.members) if may_grow else 0,
+            update=0 if self.spools else self.update,
+            sent=self.sent,
+        )
+
+    def round_work(self, *, server_fuses: bool, silo_fuses: bool) -> RoundWork:
+        query = self.query
+        state = state_bytes(query, client_side_logic=isinstance(self.strategy, Algorithm), codec=self.update_codec)
+        return RoundWork(
+            weights=query.size,
+            updates=self.updates,
+            update_codec=self.spec.compression.updates,
+            model_codec=self.spec.compression.model,
+            state_vectors=self.state_vectors,
+            masks=self.members if self.masked else 0,
+            server_writes=self.checkpoint + (self.updates * self.update if self.spools else 0),
+            silo_writes=state + (ADAMW_COPIES * query.down.nbytes if self.spec.app.script else 0),
+            server_fuses=server_fuses,
+            silo_fuses=silo_fuses,
+        )
 
     def server_memory(self) -> Need:
         devices = DEVICE_BYTES * self.members if self.spec.pool else 0
@@ -167,7 +239,7 @@ class _ArraySizes:
     def server_volume(self) -> Need:
         spec = self.spec
         model = self.query.down.nbytes
-        checkpoint = model + self.masters + self.state
+        checkpoint = self.checkpoint
         best = model if spec.model.keep else 0
         # The initial checkpoint has no strategy's state yet.
         checkpoints = min(CHECKPOINTS, spec.rounds.total + 1) * checkpoint

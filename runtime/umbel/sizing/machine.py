@@ -20,11 +20,44 @@ SMALL_MODEL_BYTES = 8 * MIB  # if a smaller model does not fit, the disk is full
 
 def memory_with_swap() -> float:
     """Returns the bytes beyond which Linux kills a process here."""
+    sizes = _read_sizes(PROC / "meminfo")
     try:
-        sizes = dict(re.findall(r"(\w+): +(\d+) kB", (PROC / "meminfo").read_text()))
-        return min(1024 * int(sizes["MemTotal"]), container_limit()) + 1024 * int(sizes["SwapTotal"])
-    except (OSError, KeyError):
+        return min(sizes["MemTotal"], container_limit()) + sizes["SwapTotal"]
+    except KeyError:
         return math.inf
+
+
+def installed_memory() -> float:
+    """Returns the bytes of the machine's memory."""
+    return _read_sizes(PROC / "meminfo").get("MemTotal", math.inf)
+
+
+def room_above_peaks() -> float:
+    """Returns the bytes that remain under the memory limits if all processes there return to their peaks at once.
+
+    Shared memory and mapped files are left out. Without a limit, it is what the machine has available now.
+    """
+    room = _read_sizes(PROC / "meminfo").get("MemAvailable", math.inf)
+    for file in _limit_files("memory", "memory.max", "memory.limit_in_bytes"):
+        with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
+            limit = int(file.read_text())
+            if limit < installed_memory():
+                pids = {pid for members in file.parent.rglob("cgroup.procs") for pid in members.read_text().split()}
+                room = min(room, limit - sum(map(_private_peak, pids)))
+    return room
+
+
+def _private_peak(pid: str) -> int:
+    sizes = _read_sizes(PROC / pid / "status")
+    return sizes.get("VmHWM", 0) - sizes.get("RssFile", 0) - sizes.get("RssShmem", 0)
+
+
+def _read_sizes(file: Path) -> dict[str, int]:
+    """Returns the bytes in the lines like ``MemTotal: 16 kB``; none if the file cannot be read."""
+    try:
+        return {name: 1024 * int(size) for name, size in re.findall(r"(\w+):\s+(\d+) kB", file.read_text())}
+    except OSError:
+        return {}
 
 
 def container_limit() -> float:
@@ -62,10 +95,7 @@ def _limit_files(controller: str, name: str, name_in_version_1: str) -> Iterator
 
 def own_memory(pid: int) -> int:
     """Returns the bytes that a process has written to. What is only allocated, or mapped from a file, takes none."""
-    try:
-        return 1024 * sum(map(int, re.findall(r"RssAnon:\s+(\d+) kB", (PROC / str(pid) / "status").read_text())))
-    except OSError:
-        return 0
+    return _read_sizes(PROC / str(pid) / "status").get("RssAnon", 0)
 
 
 def disk_space(folder: Path) -> float:

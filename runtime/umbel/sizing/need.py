@@ -17,22 +17,29 @@ class Need:
     Attributes:
         least: What the job certainly uses. Only a job that has less is refused, so that an estimate never stops a job
             that would work.
-        peak: What it is expected to use at most. A job that has less gets a warning.
+        peak: What it is expected to use at most.
+        optional: The part of the peak that only makes it faster, and that it uses only if there is room.
     """
 
     least: int
     peak: int
+    optional: int = 0
+
+    @property
+    def required(self) -> int:
+        """A job that has less gets a warning."""
+        return self.peak - self.optional
 
     @property
     def advised(self) -> str:
         """The Kubernetes quantity that a user should set."""
-        return f"{math.ceil(HEADROOM * self.peak / GIB)}Gi"
+        return f"{math.ceil(HEADROOM * self.required / GIB)}Gi"
 
     def shortfall(self, setting: str, available: float) -> str:
         """Returns the message for a ``setting`` that allows only ``available`` bytes, or "" if these are enough."""
-        if self.peak <= available:
+        if self.required <= available:
             return ""
-        fault = f"the job needs about {as_quantity(self.peak)}, but has {as_quantity(available)}"
+        fault = f"the job needs about {as_quantity(self.required)}, but has {as_quantity(available)}"
         return f"{setting}: {fault}; raise it to {self.advised}"
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from umbel.aggregation.query import Query
 from umbel.errors import UmbelError
-from umbel.sizing import machine
+from umbel.sizing import kernels, machine
 from umbel.sizing.need import MIB, Need
 from umbel.tensors import codecs
 
@@ -45,16 +45,25 @@ class SiloTooSmall(UmbelError):
         self.advised = advised
 
 
-def silo_needs(query: Query, *, client_side_logic: bool, codec: str, ranks: int = 1, script: bool = False) -> SiloNeeds:
+def silo_needs(
+    query: Query,
+    *,
+    client_side_logic: bool,
+    codec: str,
+    model_differences: bool = False,
+    ranks: int = 1,
+    script: bool = False,
+) -> SiloNeeds:
     """``codec``: that of the updates. The further ranks of a client are those of `parallel`, which get no copies."""
     model = query.down.nbytes
     sparse = codec == codecs.TOPK
     shared = query.broadcast.nbytes + model + (query.reply.nbytes if client_side_logic or sparse else 0)
     computing = query.size * (ALGORITHM_BYTES * client_side_logic + TOPK_BYTES * sparse)
-    state = query.size * query.dtype.itemsize * (2 * client_side_logic + 2 * sparse)  # APFL keeps two vectors
-    if codec == codecs.INT4:  # the residual, the encoded update, and the model's difference
-        state = 2 * query.size
-        computing = state + 2 * codecs.encoded_length(codec, query.up)
+    state = state_bytes(query, client_side_logic=client_side_logic, codec=codec)
+    if codec == codecs.INT4:  # the residual and the encoded update
+        computing = state + codecs.encoded_length(codec, query.up)
+    if model_differences:
+        computing += codecs.encoded_length(codecs.INT4, query.broadcast)
     if codec in (codecs.INT8, codecs.INT8_TENSORS):  # it is compressed before it is sent
         computing += codecs.encoded_length(codec, query.reply)
     processes = WIRE_BYTES + min(NETWORK_BYTES, 8 * model) + ranks * RANK_BYTES
@@ -63,10 +72,21 @@ def silo_needs(query: Query, *, client_side_logic: bool, codec: str, ranks: int 
         follower = shared + computing + 4 * state if client_side_logic or sparse else model
         processes += ranks * (SCRIPT_BYTES + largest) + (ranks - 1) * follower
     results = 4 * model if client_side_logic else model  # with the copies of a personal model
+    encoding = kernels.choose_for_encoding(query.down, codec)
+    receiving = kernels.choose_for_receiving(query.down, model_differences=model_differences)
+    numba = kernels.SILO_PROCESS_BYTES * (bool(encoding) + bool(receiving))
     return SiloNeeds(
-        memory=Need(shared, processes + shared + computing),
+        memory=Need(shared, processes + shared + computing + numba, optional=numba),
         volume=Need(model, MIB + results + STORED_STATES * state),
     )
+
+
+def state_bytes(query: Query, *, client_side_logic: bool, codec: str) -> int:
+    """Returns the most that Umbel itself stores with each update: a codec's residual, and an algorithm's vectors."""
+    if codec == codecs.INT4:
+        return 2 * query.size
+    vectors = 2 * client_side_logic + 2 * (codec == codecs.TOPK)  # APFL keeps two
+    return query.size * query.dtype.itemsize * vectors
 
 
 def with_checkpoints(volume: Need, nbytes: int) -> Need:

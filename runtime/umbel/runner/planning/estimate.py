@@ -17,11 +17,11 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import gather_seconds
 from umbel.report.units import in_bytes, in_percent, in_seconds
-from umbel.runner.planning.transfer_time import transfer_times
+from umbel.runner.planning.transfer_time import round_times, transfer_times
 from umbel.server.initial_model import InitialModelError, initial_model, training_of
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.sizing.advice import resource_warnings, timeout_warnings
-from umbel.sizing.job import JobNeeds, Transfers, job_needs, most_ranks
+from umbel.sizing.job import JobNeeds, job_needs, most_ranks
 from umbel.sizing.need import as_quantity
 from umbel.sizing.silo import ADAMW_COPIES, TRAINER_COPIES, with_checkpoints
 from umbel.tensors import codecs
@@ -110,7 +110,8 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     if size is None or needs is None:
         yield "  bytes: not known; for an estimate, let spec.model.initial.uri name a copy on this machine"
     else:
-        yield from _traffic(job, size, needs.transfers, link)
+        yield from _traffic(job, size, needs, link)
+        yield from round_times(needs, link or SLOW_LINK)
     yield "  time: the training time is not known beforehand, but it is limited:"
     gather = in_seconds(gather_seconds(job.spec))
     yield f"    opening: at once if {updates} silos are connected, otherwise up to {gather}"
@@ -124,8 +125,9 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
         yield from _resources(job, needs, link or SLOW_LINK, ranks or most_ranks(job))
 
 
-def _traffic(job: FederatedJob, size: ModelSize, transfers: Transfers, link: float | None) -> Iterator[str]:
+def _traffic(job: FederatedJob, size: ModelSize, needs: JobNeeds, link: float | None) -> Iterator[str]:
     layout = size.layout
+    transfers = needs.transfers
     updates = transfers.updates
     all_evaluate = job.spec.evaluation.every_rounds == 1
     receivers = len(job.spec.silos) if all_evaluate else updates
@@ -141,7 +143,7 @@ def _traffic(job: FederatedJob, size: ModelSize, transfers: Transfers, link: flo
     saved_up = max(0, layout.update_layout().nbytes - transfers.up) * updates
     yield from _saved(job, saved_up, (transfers.exact - transfers.down) * receivers)
     if link is not None:
-        yield from transfer_times(job, transfers, link)
+        yield from transfer_times(job, needs, link)
     else:
         slow = in_seconds((transfers.down + transfers.up) / SLOW_LINK)
         yield f"  transfer: negligible on one machine; over a silo's link of 100 Mbit/s {slow} (--link: another)"

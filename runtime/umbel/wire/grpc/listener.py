@@ -47,7 +47,7 @@ def options(limits: Limits) -> list[tuple[str, int]]:
         ("grpc.so_reuseport", 0),
         # Limits what a waiting upload may send. Without it, gRPC's own estimate grows to 16 MiB a stream.
         ("grpc.http2.bdp_probe", 0),
-        ("grpc.http2.lookahead_bytes", frames.window(limits.members)),
+        ("grpc.http2.lookahead_bytes", limits.window or frames.window(limits.members)),
     ]
 
 
