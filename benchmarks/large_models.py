@@ -1,6 +1,7 @@
 """Memory and CPU time of jobs with large models over two silos, with and without the encrypted spool.
 
     python benchmarks/large_models.py compare [--release COMMIT]   # --megabytes without and with the spool, and Int4
+    python benchmarks/large_models.py fused [--release COMMIT]     # --megabytes: CPU time of DiLoCo with Int4
     python benchmarks/large_models.py limited                      # 220 MB and 2.2 GB, the server within 1 GiB
     python benchmarks/large_models.py pretrained                   # google/flan-t5-base, the server within 1 GiB
     python benchmarks/large_models.py int4                         # 100 MB: a silo's memory for the codec
@@ -25,11 +26,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import xxhash
+from drifting import app_section
 from ml_dtypes import bfloat16
 from parties import SERVER, PeakMemory, Samples, memory_limit, run
 from processes import HERE, ONE_THREAD, Work, write_job
@@ -39,7 +43,7 @@ from safetensors.numpy import save_file
 from umbel.client.ranks.rendezvous import free_port
 from umbel.job import load, resolve
 from umbel.runner.planning.estimate import model_size
-from umbel.server.storage.tensors import digest_of
+from umbel.server.storage.tensors import digest_of, read_model
 from umbel.sizing.job import job_needs
 
 MIB = 2**20
@@ -87,23 +91,56 @@ def echoed(name: str, megabytes: int, rounds: int, spool: bool, codec: str = "No
     return samples.seconds()
 
 
+@contextlib.contextmanager
+def runtime_of(commit: str | None) -> Iterator[Path | None]:
+    """Yields a folder with the package `umbel` of that commit, or None without one."""
+    with tempfile.TemporaryDirectory(prefix="umbel-release-") as folder:
+        if commit:
+            archive = subprocess.check_output(["git", "archive", commit, "runtime"], cwd=HERE.parent)
+            subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        yield Path(folder, "runtime") if commit else None
+
+
 def compare(options: argparse.Namespace) -> None:
     """A job runs at the same time as that of the release, so that other work on the machine slows them alike."""
     cases = {"no spool": (False, "None"), "spool": (True, "None"), "Int4": (False, "Int4")}
     ratios = []
-    with tempfile.TemporaryDirectory(prefix="umbel-release-") as folder, ThreadPoolExecutor() as pool:
-        if options.release:
-            archive = subprocess.check_output(["git", "archive", options.release, "runtime"], cwd=HERE.parent)
-            subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    with runtime_of(options.release) as runtime, ThreadPoolExecutor() as pool:
         for name, case in cases.items():
             now = pool.submit(echoed, name, options.megabytes, 5, *case)
             if options.release:
-                before = echoed(
-                    f"{name}, {options.release}", options.megabytes, 5, *case, runtime=Path(folder, "runtime")
-                )
+                before = echoed(f"{name}, {options.release}", options.megabytes, 5, *case, runtime=runtime)
                 ratios.append(f"{name}: the server takes {now.result()[0] / before[0]:.2f} × its earlier CPU time")
             now.result()
     print("", *ratios, sep="\n")
+
+
+def fused(options: argparse.Namespace) -> None:
+    """DiLoCo, with enough rounds that those in which the loops are compiled do not reach the median."""
+
+    def measure(codec: str, runtime: Path | None = None) -> tuple[float, float, bytes]:
+        """Returns the CPU seconds of the server and of all silos, and the digest of the final weights."""
+        spec = app_section(options.megabytes, options.dtype)
+        work = Work(0, 10, timeout=3600, compression=codec, strategy="{name: DiLoCo}", spec=spec)
+        with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
+            samples = run(Path(folder), work, SILOS[: options.silos], runtime=runtime)
+            digest = xxhash.xxh3_128_digest(read_model(result_in(Path(folder)), mapped=True)[1].data)
+        name = f"{options.megabytes:,} MB, {codec}" + (f", {options.release}" if runtime else "")
+        print(row(samples, name, options.megabytes * 10**6), flush=True)
+        server, everybody = samples.seconds()
+        return server, everybody - server, digest
+
+    _, plain_silos, _ = measure("None")
+    server, silos, digest = measure("Int4")
+    lines = [f"With Int4, a silo takes {silos / plain_silos:.2f} × the CPU time of a plain round (aim: at most 1.3)."]
+    if options.release:
+        with runtime_of(options.release) as runtime:
+            earlier_server, _, earlier_digest = measure("Int4", runtime)
+        if digest != earlier_digest:
+            raise SystemExit(f"the model differs from that of {options.release}")
+        lines.append(f"The server takes {server / earlier_server:.2f} × its earlier CPU time (aim: at most 0.6).")
+        lines.append("The two models have the same bits.")
+    print("", *lines, sep="\n")
 
 
 def limited(options: argparse.Namespace) -> None:
@@ -199,14 +236,15 @@ def trainer(options: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (compare, limited, pretrained, int4, trainer)}
+    cases = {case.__name__: case for case in (compare, fused, limited, pretrained, int4, trainer)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("case", choices=cases)
     parser.add_argument("--release", help="a commit to compare with")
     parser.add_argument("--cgroup", type=Path, help="the cgroup below which the limited ones are made")
-    parser.add_argument("--megabytes", type=int, default=200, help="for `compare`")
+    parser.add_argument("--megabytes", type=int, default=200, help="for `compare` and `fused`")
+    parser.add_argument("--dtype", choices=("bfloat16", "float32"), default="bfloat16", help="for `fused`")
     parser.add_argument("--model", default="distilbert/distilgpt2", help="for `trainer`")
-    parser.add_argument("--silos", type=int, choices=(1, 2), default=2, help="for `trainer`")
+    parser.add_argument("--silos", type=int, choices=(1, 2), default=2, help="for `fused` and `trainer`")
     options = parser.parse_args()
     print("| job | server MiB | silo, × the model | CPU s, server | CPU s, all |\n|---|---|---|---|---|", flush=True)
     cases[options.case](options)

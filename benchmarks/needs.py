@@ -1,6 +1,6 @@
 """Compares what `umbel.sizing` says a job needs with the peaks of its real processes.
 
-    python benchmarks/needs.py [--megabytes N] [--only CASE ...] [--json]
+    python benchmarks/needs.py [--megabytes N] [--only CASE ...] [--bfloat16] [--json]
 
 Each case is a job of three rounds. A line has, in MiB: the least that the job is said to need, the measured value, and
 the estimated peak. The measured value should lie between the other two, and above two thirds of the last. What a script
@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from drifting import app_section
 from parties import adamw_alone, adamw_script, run
 from processes import Work
 
@@ -24,6 +25,7 @@ from umbel.server.storage.tensors import read_model
 from umbel.sizing.job import job_needs
 
 SILOS = ("a", "b", "c")
+MANY_SILOS = (*SILOS, "d", "e", "f")  # for which a server with a limit takes more buffers
 CASES: dict[str, dict[str, Any]] = {
     "FedAvg": {},
     "FedAdam": {"strategy": "{name: FedAdam}"},
@@ -36,6 +38,7 @@ CASES: dict[str, dict[str, Any]] = {
     "masks": {"masks": "Quorum"},
     "spool": {"spec": {"server": {"spool": "Encrypted"}}},
     "ranks": {"ranks": 2},
+    "uploads": {"spec": {"server": {"resources": {"limits": {"memory": "4Gi"}}}}},
     "script": {},
     "script-ranks": {"ranks": 2, "compression": "Int4", "strategy": "{name: DiLoCo}"},
 }
@@ -45,13 +48,15 @@ def size_of(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*.safetensors"))
 
 
-def measure(home: Path, case: str, megabytes: int) -> dict[str, tuple[int, int, int]]:
+def measure(home: Path, case: str, megabytes: int, bfloat16: bool) -> dict[str, tuple[int, int, int]]:
     work = Work(megabytes, rounds=3, **CASES[case])
+    if bfloat16:
+        work = replace(work, spec={**work.spec, **app_section(megabytes)})
     if case.startswith("script"):
         samples = run(home, replace(work, spec=adamw_script(megabytes)), SILOS[:1])
         samples.silo -= work.ranks * adamw_alone(megabytes)
     else:
-        samples = run(home, work, SILOS)
+        samples = run(home, work, MANY_SILOS if case == "uploads" else SILOS)
     layout, _ = read_model(max(home.glob("state/checkpoints/*/model.safetensors")), mapped=True)
     needs = job_needs(resolve(load(home / "job.yaml")), layout, work.ranks)
     if case == "ranks":  # the dry run names this, for a client without `parallel`
@@ -73,11 +78,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--megabytes", type=int, default=100)
     parser.add_argument("--only", nargs="+", choices=CASES, default=list(CASES))
+    parser.add_argument("--bfloat16", action="store_true", help="instead of float32; for the cases of codecs")
     parser.add_argument("--json", action="store_true", help="print each case as a line of JSON, in bytes")
     options = parser.parse_args()
     for case in options.only:
         with tempfile.TemporaryDirectory() as home:
-            found = measure(Path(home), case, options.megabytes)
+            found = measure(Path(home), case, options.megabytes, options.bfloat16)
         cells = (f"{name} {' / '.join(str(size >> 20) for size in sizes)}" for name, sizes in found.items())
         print(json.dumps(found) if options.json else f"{case}: {', '.join(cells)}", flush=True)
 

@@ -1,6 +1,6 @@
 """What Umbel adds to a script.
 
-    python benchmarks/scripts.py [--megabytes N] [--silos N] [--epochs N]
+    python benchmarks/scripts.py [--megabytes N] [--silos N] [--epochs N] [--compression Int4]
 
 First a script with AdamW and a client without state each run in real silos, and all processes count. Then a simulated
 script's epochs of 200 small steps alternate with plain ones. The added time is the difference in what they spend
@@ -70,15 +70,17 @@ def times(count: int) -> None:
     print(f"that is {median:+.2f} %, with quartiles {low:+.2f} and {high:+.2f} (aim: at most 1 %)")
 
 
-def whole_silos(megabytes: int, count: int) -> None:
+def whole_silos(megabytes: int, count: int, compression: str) -> None:
     silos = [f"s{number}" for number in range(count)]
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
-        client = run(Path(folder), Work(megabytes, rounds=5), silos).seconds()[1]
+        client = run(Path(folder), Work(megabytes, rounds=5, compression=compression), silos).seconds()[1]
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
-        samples = run(Path(folder), Work(megabytes, rounds=5, spec=adamw_script(megabytes)), silos)
+        work = Work(megabytes, rounds=5, compression=compression, spec=adamw_script(megabytes))
+        samples = run(Path(folder), work, silos)
     script = samples.seconds()[1]
-    copies = (samples.silo - adamw_alone(megabytes)) / (megabytes * 10**6)
-    print(f"memory that Umbel adds to a silo: {copies:.2f} copies of the model (aim: at most 4)")
+    added = samples.silo - adamw_alone(megabytes)
+    copies = f"{added >> 20} MiB, or {added / (megabytes * 10**6):.2f} copies of the model"
+    print(f"memory that Umbel adds to a silo: {copies} (aim: at most 4, and with Int4 Numba's 150 MiB)")
     print(f"CPU time of a round: {script:.2f} s, which is {script / client:.2f} × a client's (aim: at most 1.5)")
 
 
@@ -87,8 +89,9 @@ def main() -> None:
     parser.add_argument("--megabytes", type=int, default=100)
     parser.add_argument("--silos", type=int, default=2)
     parser.add_argument("--epochs", type=int, default=40, help="of the small steps; 0 leaves them out")
+    parser.add_argument("--compression", choices=("None", "Int4"), default="None")
     options = parser.parse_args()
-    whole_silos(options.megabytes, options.silos)
+    whole_silos(options.megabytes, options.silos, options.compression)
     if options.epochs:
         times(options.epochs)
 
