@@ -65,11 +65,20 @@ class Transfer:
             await asyncio.sleep(0)  # the session must go on meanwhile
         self.held = xxhash.xxh3_128_hexdigest(self.model.data)
 
+    @cached_property
+    def _compressed_update(self) -> memoryview:
+        """One buffer for all rounds. An earlier round's task may live until the next garbage collection."""
+        return np.empty(self.length, np.uint8).data
+
     async def compressed(self, frames: Iterator[memoryview]) -> list[memoryview]:
-        """Returns an int8 update in pieces, compressed with zstd; no pieces if it is not shorter so."""
-        pieces = []
+        """Returns an int8 update in pieces, compressed with zstd; no pieces if it is not shorter so. They are valid
+        until another update is compressed."""
+        length = 0
         for piece in zstd.compress(frames, self.length):
-            if piece:
-                pieces.append(memoryview(piece))
+            if length + len(piece) >= self.length:
+                return []
+            self._compressed_update[length : length + len(piece)] = piece
+            length += len(piece)
             await asyncio.sleep(0)  # the session must go on meanwhile
-        return pieces if sum(map(len, pieces)) < self.length else []
+        update = self._compressed_update[:length]
+        return [update[start : start + FRAME_BYTES] for start in range(0, length, FRAME_BYTES)]

@@ -8,6 +8,11 @@ import numpy as np
 import pytest
 import zstandard
 
+from umbel.client.transfer import Transfer
+from umbel.client.usercode.memory import Buffers
+from umbel.core.task_batch import JoinedJob
+from umbel.tensors.layout import Layout
+
 from .fakes import ACCEPTED, AGAIN, Adding, FakeConnection, FakeServer, member
 
 
@@ -46,3 +51,16 @@ async def test_each_welcome_decides_and_a_repeated_upload_is_the_same(tmp_path, 
     assert first == again
     assert first[:2] == (codec, True)
     assert older == ("int8", True, first[2] if codec == "int8" else zstandard.decompress(first[2]))
+
+
+async def test_every_compression_gives_the_same_bytes_in_the_same_memory():
+    update = np.random.default_rng(0).standard_normal(50_000, np.float32)
+    layout = Layout.of({"w": update})
+    job = JoinedJob("", 0, {}, layout, codec="int8-tensors")
+    transfer = Transfer(job, layout, Buffers(layout.empty(), update.view(np.uint8)))
+    (first,) = await transfer.compressed(transfer.frames(gradients=False))
+    first_bytes = bytes(first)
+    assert zstandard.decompress(first_bytes) == b"".join(transfer.frames(gradients=False))
+    (second,) = await transfer.compressed(transfer.frames(gradients=False))
+    assert second == first_bytes
+    assert np.shares_memory(np.asarray(first), np.asarray(second))
