@@ -112,5 +112,5 @@ def size_warnings(job: FederatedJob, measured: ImageMeasurement) -> list[str]:
         return list(filter(None, [initial.shortfall(advice.MEMORY_SETTING, advice.server_limit(job))]))
     job = resolve(job)
     needs = job_needs(job, measured.layout)
-    memory = max(initial, needs.server_memory, key=lambda need: need.peak)
+    memory = max(initial, needs.server_memory, key=lambda need: need.required)
     return advice.resource_warnings(job, replace(needs, server_memory=memory))

@@ -35,6 +35,7 @@ from umbel.server.handlers.uploads import Uploads
 from umbel.server.options import Options
 from umbel.server.ports import Ports
 from umbel.server.served_model import ServedModel
+from umbel.server.speedups import use_spare_memory
 from umbel.server.spool.receiving import SpooledUploads
 from umbel.server.starting_state import StartingState, starting_state
 from umbel.server.storage import model_uri
@@ -101,6 +102,7 @@ class JobServer:
         if start.info is not None:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
         self._model = self._served_model(model)
+        self._spare = use_spare_memory(job, start.down, beside_silos=options.starting is not None)
         self._uploads = self._new_uploads(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
@@ -133,7 +135,8 @@ class JobServer:
         spool = self._start.spool
         if spool is not None:
             return SpooledUploads(model.query.reply, self._members, spool)
-        return Uploads(model.query.reply, self._members, forgets=spec.pool is not None, memory=spec.server.upload_bytes)
+        memory = self._spare.upload_bytes or spec.server.upload_bytes
+        return Uploads(model.query.reply, self._members, forgets=spec.pool is not None, memory=memory)
 
     def _engine_driver(self, model: GlobalModel, best: BestModel, epoch: int) -> EngineDriver:
         job = self._job
@@ -275,7 +278,13 @@ class JobServer:
         driver = self._driver
         control = OperatorControl(driver, self._publication, self._settings, self._log)
         ports = await Ports.open(
-            options, self._job, self._members, lambda job: self._service(job=job), control, self._exposition
+            options,
+            self._job,
+            self._members,
+            lambda job: self._service(job=job),
+            control,
+            self._exposition,
+            self._spare.window,
         )
         ports.announce(options, driver.engine.epoch, self._log)
         driver.feed(ev.Tick())

@@ -38,10 +38,11 @@ class Ports:
         service: Callable[[FederatedJob], Service],
         control: OperatorControl,
         exposition: Callable[[float | None], bytes],
+        window: int = 0,
     ) -> Ports:
         """``service``: gets the job as it is for one transport. ``exposition``: gets the time at which the server's
-        certificate expires. Raises OSError and TransportError."""
-        limits = Limits(members, options.trust_domain, job.spec.rounds.timeout_seconds, control.keys.admits)
+        certificate expires. ``window``: see `Limits`. Raises OSError and TransportError."""
+        limits = Limits(members, options.trust_domain, job.spec.rounds.timeout_seconds, control.keys.admits, window)
         urls = options.listen or [f"{scheme}://0.0.0.0:{port}" for scheme, port in job.spec.server.ports.items()]
         transports = [(registry.transport_for(url), url) for url in urls]
         plain = await endpoints.serve_plain(options.http, lambda: exposition(_expiry(options)))

@@ -179,3 +179,4 @@ class Limits:
     round_timeout_seconds: float
     # Asked at every call with the member's name and its certificate (PEM or DER). False: refuse it as UNAVAILABLE.
     admits: Callable[[str, bytes], bool] = lambda member, certificate: True
+    window: int = 0  # the bytes that may be on their way from one member; 0 for the transport's default

@@ -3413,7 +3413,8 @@ spec:
                     default: {}
                   uploadMemory:
                     description: 'Memory for updates that are being received; further uploads wait. Two
-                      updates always fit. Default: 64Mi.'
+                      updates always fit. Default: what the server''s memory limit leaves room for, and
+                      at least 64Mi.'
                     maxLength: 32
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
                     x-kubernetes-int-or-string: true

@@ -99,7 +99,9 @@ class UserCode:
             await self.begin()
         job = replace(messages.job(welcome), noise=noise)
         remove_unfinished(self._state)  # or it would count as used space
-        needs = silo_needs(job.query, client_side_logic=bool(job.algorithm), codec=job.codec)
+        needs = silo_needs(
+            job.query, client_side_logic=bool(job.algorithm), codec=job.codec, model_differences=job.model_differences
+        )
         warning = check_silo(needs, self._state)
         if warning and self.notices.tell(notices.ROUND, warning):
             log.warning("%s", warning)

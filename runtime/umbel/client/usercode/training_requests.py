@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 
+from umbel.client import fused_loops
 from umbel.client.checked_client import AppError, CheckedClient, SiloInfo
 from umbel.client.environment.user_process import UserProcess, prepared
 from umbel.client.loader import load
@@ -110,6 +111,8 @@ class TrainingRequests:
         state = self._state(request)
         later = request.fields.get("stores_later", False)
         result = self._joined.perform(task, state, stopped, lambda: self._control.dropped(call), stores_later=later)
+        if task.train and not self._place.rank:
+            fused_loops.start_for_encoding(self._joined.job)
         return requests.to_message(result)
 
     def store(self, _: ChildMessage) -> Message:

@@ -140,7 +140,7 @@ class Server(Part):
     upload_memory: Quantity | None = Field(
         default=None,
         description="Memory for updates that are being received; further uploads wait. Two updates always fit. "
-        "Default: 64Mi.",
+        "Default: what the server's memory limit leaves room for, and at least 64Mi.",
     )
     spool: Literal["Encrypted"] | None = Field(
         default=None,
