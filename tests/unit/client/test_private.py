@@ -91,7 +91,7 @@ async def test_a_repeated_attempt_starts_where_the_first_one_did(server, tmp_pat
         await train(server, session, 2, attempt=3)
         await train(server, session, 3)
     one, two = (SECRET + np.float32(1)).tolist(), (SECRET + np.float32(1) + np.float32(1)).tolist()
-    assert app.seen == [SECRET.tolist(), one, one, one, two]
+    assert app.seen == [SECRET.tolist(), one, one, two]  # only the new process has trained round 2 again
 
 
 async def test_evaluation_uses_those_of_the_same_rounds_training(server, tmp_path):

@@ -172,7 +172,7 @@ async def test_all_ranks_stop_at_the_same_step(size: int, tmp_path: Path) -> Non
 async def test_a_loop_that_checks_should_stop_itself_ends_at_every_rank(tmp_path: Path) -> None:
     app = App(3)
     async with ranks(app, 3, tmp_path) as made:
-        app.at_step = lambda rank, step: made.loop.call_soon_threadsafe(made.work.stop) if rank == 2 else None
+        app.at_step = lambda rank, step: made.loop.call_soon_threadsafe(made.work.work.stop) if rank == 2 else None
         assert isinstance(await made.perform(pb.EVALUATE), pb.Evaluation)
     assert len(set(app.steps.values())) == 1
 

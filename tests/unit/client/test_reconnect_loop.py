@@ -512,10 +512,10 @@ async def test_a_refusal_that_comes_after_the_next_task_is_reported(server, tmp_
         session = await server.joined()
         session.say(server.task(1))
         await server.updates.get()
-        session.say(server.task(1, attempt=2))
+        session.say(server.task(2))
         await server.updates.get()
         server.answering.set()
-        session.say(server.task(2))
+        session.say(server.task(3))
         await server.updates.get()
     assert "values beyond spec.limits.maxAbs" in caplog.text
     assert "the server refused the update" in (tmp_path / "notices.jsonl").read_text()

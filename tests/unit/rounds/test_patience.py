@@ -45,7 +45,8 @@ def test_the_defaults_follow_the_timeout(timeout: int, gather: int, evaluation: 
 
 
 def test_a_pool_keeps_its_short_waits() -> None:
-    spec = job(0, pool={"name": "phones"}, rounds={"timeoutSeconds": TIMEOUT, "updates": 5}).spec
+    rounds = {"timeoutSeconds": TIMEOUT, "updates": 5}
+    spec = job(0, pool={"name": "phones"}, rounds=rounds, privacy={"allowSmallCohort": True}).spec
     assert (gather_seconds(spec), spec.evaluation.timeout_seconds) == (60, 120)
 
 

@@ -66,7 +66,7 @@ def test_updates_of_four_silos_that_were_cut_short(rule: str, partial: list[int]
         saved.commit(1, [], RoundOutcomes(4, 4 - count, count, 0, {}, 0, 0))
         saved = SavedState.from_json(saved.to_json())
     assert list(warnings_of(job, saved.partial_work, saved.stopping, timeout=100, ended=False)) == kinds
-    at_the_end = warnings_of(job, saved.partial_work, saved.stopping, ended=True)
+    at_the_end = warnings_of(job, saved.partial_work, saved.stopping, timeout=100, ended=True)
     assert at_the_end["UpdatesCutShort"] == f"{sum(partial)} of {4 * len(partial)} updates were cut short"
 
 
