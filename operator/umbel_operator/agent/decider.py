@@ -10,21 +10,20 @@ The policy, the administrator's answer or series, the time limit and the ledger 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from umbel_operator.agent.approvals import counting
-from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.approvals.raised_deadline import Ruling, rule_on
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.audit.writer import AuditRecord, unusable
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
-from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, Decision, decide
+from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, Decision
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.store import PrivacyStore
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.time_limit import within_time_limit
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,31 +37,31 @@ class Decider:
 
     async def decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Decision, str]:
         """Returns what `grant` does. Raises BackendError."""
-        decision, privacy, answer = await self._decide(client, managed, now)
-        waits = decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
+        asked, ruling, privacy = await self._decide(client, managed, now)
+        waits = asked.decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
         if waits and await counting.take_place(request_of(client), self.approvals, self.site, self.record):
-            decision, privacy, answer = await self._decide(client, managed, now)
-        self.approvals.decided(client, decision, answer)
+            asked, ruling, privacy = await self._decide(client, managed, now)
+        self.approvals.decided(client, asked.decision, asked.answer)
         record = self.record
         if record is not None:
             await _note_ends(client, managed, record)
             if client.desired != "Finished":
-                record.note(entries.decided(request_of(client), decision, answer, self.site))
-            if not await record.saved() and _starts(client, decision, managed):
+                record.note(entries.decided(request_of(ruling.client), ruling.decision, ruling.answer, self.site))
+            if not await record.saved() and _starts(client, ruling.decision, managed):
                 raise unusable()
-        return decision, privacy
+        return ruling.decision, privacy
 
-    async def _decide(
-        self, client: FederatedClient, managed: ManagedClient, now: float
-    ) -> tuple[Decision, str, ApprovalAnswer | None]:
+    async def _decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Ruling, Ruling, str]:
+        """Returns what `rule_on` does once the ledger has had its say, and the client's `PrivacyFile`."""
         site = self.site
         record = self.record
-        answers = await counting.answers_for(request_of(client), self.approvals, site, record)
-        decision = within_time_limit(client, decide(client, site, answers), site.policy, managed.first_started, now)
-        if record is not None and _starts(client, decision, managed) and not await record.saved():
-            self.approvals.decided(client, decision, answers.get(client.name))
+        asked, ruling = await rule_on(client, site, self.approvals, record, managed.first_started, now)
+        if record is not None and _starts(client, ruling.decision, managed) and not await record.saved():
+            self.approvals.decided(client, asked.decision, asked.answer)
             raise unusable()
-        return *await grant(self.privacy, client, site, decision, managed, record), answers.get(client.name)
+        decision, privacy = await grant(self.privacy, client, site, ruling.decision, managed, record)
+        granted = replace(ruling, decision=decision)
+        return granted if asked is ruling else asked, granted, privacy
 
 
 def _starts(client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:

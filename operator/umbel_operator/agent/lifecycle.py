@@ -18,7 +18,9 @@ ENDED = "Ended"  # a job with a program leaves no model in the silo
 NO_MODEL = "NoModel"
 NOT_YET = "NotYet"
 CODE_FAILED = "CodeFailed"
-END_SECONDS = 60.0  # as long as a server waits for its clients to fetch the final model
+# This does not follow the round's timeout. The hub says Finished only once its server has left or this silo has the
+# model, so a client needs this time only to end and to report.
+END_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)

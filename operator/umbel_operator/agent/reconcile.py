@@ -33,6 +33,8 @@ from umbel_operator.agent.lifecycle import FINISHED, ClientStage, client_stage
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, ManagedClient
 from umbel_operator.agent.plan import ClientPlan, Clocks, Draft, Object
 from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.time_limit import EarlierDeadline
+from umbel_operator.client_schema import EARLIER_DEADLINE
 from umbel_operator.conditions import Condition, merge, seconds
 
 ACCEPTED = "Accepted"
@@ -93,9 +95,10 @@ def reconcile(
     if not has_place:
         ready = Condition(READY, "False", WAITING_FOR_TURN, "the silo runs as many clients as its policy allows")
     draft.look_again(stage.again)
+    reason = EARLIER_DEADLINE if isinstance(decision, EarlierDeadline) else decision.reason
     status = _status(
         client,
-        (Condition(ACCEPTED, "True", decision.reason, decision.message), ready, stage.finished, *_peers(decision)),
+        (Condition(ACCEPTED, "True", reason, decision.message), ready, stage.finished, *_peers(decision)),
         request,
         stage.final_round,
         clocks.now,

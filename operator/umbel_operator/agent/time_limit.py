@@ -6,11 +6,24 @@ here, and does not stop while the client is suspended or waits for its next star
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.policy import TIME_USED_UP, Decision
+from umbel_operator.agent.policy import APPROVAL_OUTDATED, TIME_USED_UP, WORDS, Decision
 from umbel_operator.agent.settings.site import Policy
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierDeadline(Decision):
+    """The decision that a client may run for ``deadline`` seconds, but not for as long as the hub asks now.
+    ``refusal``: the reason for that. See `approvals/raised_deadline.py`."""
+
+    deadline: int = 0
+    refusal: str = APPROVAL_OUTDATED
+
+    @property
+    def message(self) -> str:
+        return f"the client may run for {self.deadline} s from its first start, and no longer: {WORDS[self.refusal]}"
 
 
 def seconds_left(policy: Policy, begun: float | None, now: float) -> float | None:

@@ -12,12 +12,10 @@ import contextlib
 import time
 
 from umbel_operator import logs
-from umbel_operator.agent.approvals.counting import answers_for
+from umbel_operator.agent.approvals.raised_deadline import rule_on
 from umbel_operator.agent.approvals.request import ApprovalRequest, client_of
 from umbel_operator.agent.backends.base import BackendError
-from umbel_operator.agent.policy import decide
 from umbel_operator.agent.reconcile import plan_stop
-from umbel_operator.agent.time_limit import within_time_limit
 from umbel_operator.agent.worker import AgentContext
 
 UNANSWERED_SECONDS = 30.0  # the hub counts as unreachable after this time without an answer
@@ -47,8 +45,8 @@ async def _check(context: AgentContext, request: ApprovalRequest) -> None:
     site = context.site
     client = client_of(request, site.silo)
     managed = await context.backend.observe(request.name, client, site)
-    decision = decide(client, site, await answers_for(request, context.approvals, site, context.record))
-    decision = within_time_limit(client, decision, site.policy, managed.first_started, time.time())
+    _, ruling = await rule_on(client, site, context.approvals, context.record, managed.first_started, time.time())
+    decision = ruling.decision
     if decision.allowed:
         return
     plan = plan_stop(managed)

@@ -37,6 +37,7 @@ from umbel_operator.agent.reconcile import (
     reconcile,
 )
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.time_limit import EarlierDeadline
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER
@@ -232,7 +233,9 @@ class Worker:
         decider = Decider(context.site, context.approvals, context.privacy, context.record)
         decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
-        self.open_job = None if client.desired == "Finished" else OpenJob(decision.reason, expiry)
+        # The administrator's alerts also count a job that runs on while its longer deadline waits for an answer.
+        reason = decision.refusal if isinstance(decision, EarlierDeadline) else decision.reason
+        self.open_job = None if client.desired == "Finished" else OpenJob(reason, expiry)
         plan = reconcile(client, decision, managed, clocks, privacy, has_place=self._place(client, decision, managed))
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))

@@ -1,0 +1,76 @@
+"""Lets a client run on when nothing but its job's `activeDeadlineSeconds` has been raised.
+
+The silo has agreed to the shorter deadline, and stopping the client would throw away its open round. So it keeps what
+it was allowed, while the longer deadline waits for an answer. The audit record says which deadline that was. The time
+counts by the silo's own clock from the client's first start here, because the hub now wants more.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
+from umbel_operator.agent.approvals.counting import answers_for
+from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.writer import AuditRecord
+from umbel_operator.agent.federatedclient import FederatedClient
+from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, TOO_LONG, Decision, decide
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.time_limit import EarlierDeadline, within_time_limit
+
+# What a longer deadline can cause: with the job's own approval, in a series, and with policy.maxSeconds.
+REFUSALS = (APPROVAL_OUTDATED, APPROVAL_PENDING, TOO_LONG)
+
+
+@dataclass(frozen=True, slots=True)
+class Ruling:
+    """A ``decision``, the version of the ``client`` that it is about, and the ``answer`` on which it rests."""
+
+    client: FederatedClient
+    decision: Decision
+    answer: ApprovalAnswer | None
+
+
+async def rule_on(
+    client: FederatedClient,
+    site: SiteFile,
+    queue: ApprovalQueue,
+    record: AuditRecord | None,
+    first_started: float | None,
+    now: float,
+) -> tuple[Ruling, Ruling]:
+    """Applies the policy, the administrator's answers and the time limits. Raises BackendError.
+
+    Returns the ruling on what the hub asks for, and the one that holds. They differ while a longer deadline is refused.
+    """
+
+    async def rule_on_version(version: FederatedClient) -> Ruling:
+        answers = await answers_for(request_of(version), queue, site, record)
+        decision = within_time_limit(version, decide(version, site, answers), site.policy, first_started, now)
+        return Ruling(version, decision, answers.get(version.name))
+
+    asked = await rule_on_version(client)
+    if asked.decision.reason not in REFUSALS or record is None:
+        return asked, asked
+    await record.saved()  # which also reads the record, the first time
+    deadline = _last_allowed_deadline(client, record)
+    if deadline is None or deadline >= client.deadline:
+        return asked, asked
+    # The record only says where to look. The policy and the answers decide anew, so any other change is refused.
+    earlier = await rule_on_version(replace(client, deadline=deadline))
+    allowed = earlier.decision
+    seconds_left = deadline - (now - first_started if first_started is not None else 0.0)
+    if not allowed.allowed or seconds_left <= 0:
+        return asked, asked
+    again = min(seconds_left, allowed.again or seconds_left)
+    limited = EarlierDeadline(allowed.reason, allowed.detail, again, allowed.pinned, deadline, asked.decision.reason)
+    return asked, replace(earlier, decision=limited)
+
+
+def _last_allowed_deadline(client: FederatedClient, record: AuditRecord) -> int | None:
+    for entry in entries.without_end(record.known(), client.name):
+        if entry.get("uid") == client.job.uid:
+            return int(entry["deadline"])
+    return None
