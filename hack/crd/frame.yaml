@@ -197,6 +197,21 @@ spec:
                       description: Committed rounds of the total, as 12/30.
                       type: string
                       maxLength: 64
+                    deadline:
+                      description: When the training of the open round has to end. It stays until the round is released.
+                      type: string
+                      format: date-time
+                    expectedEnd:
+                      description: When the job will probably end, by the pace of its rounds so far.
+                      type: string
+                      format: date-time
+                warnings:
+                  description: The texts of the condition TrainingWarning, by their kinds.
+                  type: object
+                  maxProperties: 32
+                  additionalProperties:
+                    type: string
+                    maxLength: 1024
                 history:
                   description: The last rounds that were released, oldest first. Counts of members name nobody.
                   type: array

@@ -13,6 +13,7 @@ from umbel.common.pinned_keys import NO_KEY
 from umbel.errors import UmbelError
 from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.round_times import COUNTDOWNS
 
 SECONDS = 3.0
 # The fields of /status that a reconcile reads. The others change all the time.
@@ -25,6 +26,8 @@ READ = (
     "message",
     "round",
     "attempt",
+    "total",
+    "editable",
     "history",
     "curve",
     "metrics",
@@ -61,9 +64,10 @@ class Admin:
             await self._session.close()
 
     async def status(self, address: str, job: str, namespace: str) -> dict[str, Any]:
-        """Returns the fields of ``/status`` that a reconcile looks at. ``address``: host:port."""
+        """Returns the fields of ``/status`` that a reconcile looks at, and its countdowns. ``address``:
+        host:port."""
         status = await self._call("GET", address, "/status", job, namespace)
-        return {name: status[name] for name in READ if name in status}
+        return {name: status[name] for name in (*READ, *COUNTDOWNS) if name in status}
 
     async def send(self, address: str, job: str, namespace: str, terms: ServerTerms) -> None:
         members = terms.members
@@ -77,6 +81,7 @@ class Admin:
             "updates": terms.updates,
             "quorum": terms.quorum,
             "output": terms.output,
+            **terms.timeouts,
         }
         await self._call("PUT", address, "/spec", job, namespace, spec)
         with contextlib.suppress(Unknown):  # an earlier version, in which no silo has settings of its own

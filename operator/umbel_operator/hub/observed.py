@@ -9,9 +9,11 @@ from typing import Any
 from umbel_operator.digest import AppliedDigest
 from umbel_operator.hub.planning.ownership import Occupant
 from umbel_operator.hub.planning.turns import JobQueue
+from umbel_operator.hub.round_times import RoundTimes
 
 Object = Mapping[str, Any]
 Key = tuple[str, str, str]  # kind, namespace, name
+Timeouts = Mapping[str, float | None]  # by their keys in the server's `PUT /spec`; None: not set
 
 
 def key(obj: Object) -> Key:
@@ -45,6 +47,7 @@ class ServerAnswer:
     error: str = ""
     silent_since: float = 0.0  # Unix time
     unchanged_since: float = 0.0  # Unix time since when it gives this same answer
+    times: RoundTimes = field(default_factory=RoundTimes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +119,8 @@ class ServerTerms:
 
     ``epoch``: the server epoch. ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``:
     as resolved from the manifest. ``settings``: the `config` of each silo that has one, by its name. ``keys``: see
-    `pinned_keys`. ``starting``: members for whose clients round 1 waits.
+    `pinned_keys`. ``starting``: members for whose clients round 1 waits. ``timeouts``: empty if the server
+    takes none.
     """
 
     epoch: int
@@ -130,3 +134,4 @@ class ServerTerms:
     settings: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     keys: Mapping[str, str] = field(default_factory=dict)
     starting: frozenset[str] = frozenset()
+    timeouts: Timeouts = field(default_factory=dict)

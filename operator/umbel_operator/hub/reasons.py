@@ -32,6 +32,10 @@ WAITS: Final = (WAITING_FOR_APPROVAL, WAITING_FOR_TURN)  # also reasons of Admit
 TOO_FEW_SILOS: Final = "TooFewSilos"  # the job's selector does not match enough silos
 VERSION_MISMATCH: Final = "VersionMismatch"  # also a reason of SpecAccepted and of ServerReady
 
+# Reasons of SpecAccepted, besides InvalidSpec and VersionMismatch.
+SERVER_TOO_OLD: Final = "ServerTooOld"  # it cannot apply an edit
+DEADLINE_NOT_APPROVED: Final = "DeadlineNotApproved"  # some silos allow only the earlier activeDeadlineSeconds
+
 # The reason of Complete, besides those of the round engine.
 SERVER_EXITED: Final = "ServerExited"  # only the server's exit code shows that the job is complete
 

@@ -21,7 +21,8 @@ class JobView:
     """A job together with everything that one reconcile has derived about it.
 
     ``url``: the address at which silos reach the server; None if there is none yet. ``model``: the newest released
-    model, as the status describes it. ``admission``: None for a job that is suspended or over.
+    model, as the status describes it. ``admission``: None for a job that is suspended or over. ``running``: see
+    `running_spec`.
     """
 
     obj: Object
@@ -35,6 +36,7 @@ class JobView:
     model: Mapping[str, Any]
     now: float
     admission: JobAdmission | None = None
+    running: Object | None = None
 
     @property
     def members(self) -> frozenset[str]:

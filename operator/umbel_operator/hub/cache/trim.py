@@ -27,7 +27,10 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "TLSRoute": {"status": ("parents",)},
     "ConfigMap": {"data": ("job.json",)},
     "Secret": {"data": ("tls.crt", "tls.key", "ca.crt")},
-    "FederatedClient": {"spec": ("silo", "certificate"), "status": ("certificateRequest", "conditions", "failure")},
+    "FederatedClient": {
+        "spec": ("silo", "certificate"),
+        "status": ("certificateRequest", "conditions", "failure", "finalModel"),
+    },
 }
 
 

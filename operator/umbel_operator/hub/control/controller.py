@@ -30,6 +30,7 @@ from umbel_operator.hub.planning.job_stage import recorded_outcome
 from umbel_operator.hub.planning.plan import JobPlan, objects_first
 from umbel_operator.hub.planning.reconcile import reconcile
 from umbel_operator.hub.planning.second_transport import second_name, second_transport
+from umbel_operator.hub.round_times import COUNTDOWNS, update_round_times
 from umbel_operator.kube import ApiError
 from umbel_operator.kube.kubeconfig import AccessError
 
@@ -109,7 +110,11 @@ class JobController:
             return
         try:
             status = await self._context.admin.status(address, meta["name"], meta["namespace"])
-            answer = before if status == before.status else ServerAnswer(status, unchanged_since=time.time())
+            now = time.time()
+            times = update_round_times(before.times, status, now)
+            status = {name: value for name, value in status.items() if name not in COUNTDOWNS}
+            since = before.unchanged_since if status == before.status else now
+            answer = ServerAnswer(status, unchanged_since=since, times=times)
         except Unreachable as error:
             answer = ServerAnswer(None, str(error), before.silent_since or time.time())
             if before.status is not None:

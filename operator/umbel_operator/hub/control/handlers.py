@@ -100,6 +100,7 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
 async def _release(loop: JobLoop) -> None:
     """Waits until the server of a deleted job has handed the final model to the silos, or has none. Raises ApiError or
     AccessError."""
+    # This does not follow the round's timeout: whoever deletes a job does not want to wait for silos that are offline.
     end = time.monotonic() + LINGER_SECONDS  # the job's deletionTimestamp comes from another machine's clock
     while time.monotonic() < end:
         try:

@@ -17,7 +17,7 @@ from umbel_operator.quantity import larger, smaller
 FEDERATION = FIRST_PORT
 ADMIN = 9443
 PLAIN = 9090
-STOP_SECONDS = 30
+STOP_SECONDS = 30  # whatever the round's timeout: a server that stops does not wait for its open round
 NODE_SECONDS = 30  # the pod is replaced if its node does not answer for this long
 
 # Every container needs limits. These apply where the job does not set its own.

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
+from umbel.manifest.resolve import patience_seconds
 from umbel.rounds.reasons import PREPARING
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, seconds, timestamp
@@ -59,7 +60,8 @@ def admission(
     clients = {client["spec"]["silo"]: client for client in observed.clients.values()}
     quorum = needed(obj, job, observed)
     request = _request(obj, job, silos, observed, quorum)
-    if stage.outcome is not None:  # its clients still fetch the final model
+    if stage.outcome is not None:  # it holds only the silos that still fetch the final model
+        request = _request(obj, job, [silo for silo in silos if not silo.has_model], observed, quorum)
         held = observed.queue.turns.get(request.uid)
         turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
@@ -177,6 +179,7 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         trains=_trains(obj, observed),
         queued=ready < quorum <= ready + queued,
         loading=ready + coming >= quorum,
+        patience=patience_seconds(job.spec),
     )
 
 

@@ -16,10 +16,12 @@ from umbel_operator.hub.planning.needed_silos import denials
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.silos.participants import SiloStatus, named
 
-LINGER_SECONDS = 90.0  # a server waits 60 s for its silos to ask for the final model
+LINGER_SECONDS = 90.0  # a server waits at least 60 s for its silos to ask for the outcome
 ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it does not answer for this long
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
-SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server was silent or stuck this long
+# The operator ends a job itself only after its server was silent or stuck this long. This need not follow the round's
+# timeout, because it matters only once the job has used up its activeDeadlineSeconds.
+SILENT_SECONDS = 300.0
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
 SILENT_CAUSES = "check whether the job's `initial` or strategy hangs, and the network from the operator"
 APPLY_AGAIN = "a failed job stays failed, so delete it and apply it again"
@@ -124,7 +126,8 @@ def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
     timeout = _longest_standstill(job, server.status)
     if timeout is None:
         return now + SILENT_SECONDS
-    return server.unchanged_since + timeout + SILENT_SECONDS
+    # A round keeps its deadline if the timeout is shortened while it is open.
+    return max(server.unchanged_since + timeout, server.times.deadline or 0.0) + SILENT_SECONDS
 
 
 def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
@@ -211,7 +214,11 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
     # After a crash and a restart, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)
     limit = LINGER_SECONDS
-    if outcome.type == "Complete" and now < (observed.server.silent_since or now) + ANSWER_SECONDS:
+    if outcome.type == "Complete":
         usual = Rounds.model_fields["timeout_seconds"].default
-        limit += FINAL_MODEL_ROUNDS * (obj["spec"].get("rounds") or {}).get("timeoutSeconds", usual)
+        timeout = (obj["spec"].get("rounds") or {}).get("timeoutSeconds", usual)
+        # The server waits one patience for a silo that is offline, also if it is restarted meanwhile.
+        limit = max(limit, timeout / 10 + ANSWER_SECONDS)
+        if now < (observed.server.silent_since or now) + ANSWER_SECONDS:
+            limit += FINAL_MODEL_ROUNDS * timeout
     return observed.pod is not None and not has_ended and now <= outcome.at + limit

@@ -18,6 +18,7 @@ from umbel_operator.hub.planning import earlier_job
 from umbel_operator.hub.planning.endpoint import server_address
 from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
+from umbel_operator.hub.planning.timeouts import job_for_config_map
 from umbel_operator.hub.settings import ServerSettings
 from umbel_operator.hub.view import JobView
 
@@ -82,7 +83,7 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     yield server.admin_service(identity)
     yield server.network_policy(identity, job, view.settings)
     yield server.service_account(identity)
-    yield server.config_map(identity, resolved_manifest(job))
+    yield server.config_map(identity, resolved_manifest(job_for_config_map(view)))
     if observed.tls is not None:
         yield server.tls_secret(identity, observed.tls)
     runs = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
@@ -144,12 +145,14 @@ def _clients(view: JobView) -> Iterator[Object]:
             continue
         blocked = turn is not None and turn.stage == "Blocked" and turn.runs_in(silo.participant.name)
         desired = "Suspended" if silo.reason == reasons.SILO_SUSPENDED else "Running" if blocked else view.stage.clients
+        # The server may wait long for a silo that is offline. Those that have the model need not wait with it.
+        is_finished = view.stage.clients == "Finished" or (view.stage.outcome is not None and silo.has_model)
         yield client.federated_client(
             view.identity,
             view.job,
             silo.participant,
             view.settings,
-            desired="Finished" if view.stage.clients == "Finished" else desired,
+            desired="Finished" if is_finished else desired,
             url=view.url,
             inside=server_address(view.observed.objects, view.obj) if view.settings.entrance else None,
             bundle=view.observed.bundle,

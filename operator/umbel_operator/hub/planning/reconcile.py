@@ -59,6 +59,7 @@ from umbel_operator.hub.planning.plan import (
     SetStatus,
 )
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
+from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import operator_too_old
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos.participants import (
@@ -117,7 +118,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     if stage.outcome is not None:
         url = url or published or None  # its load balancer has been released
     model = status.released_model(obj, job, observed.server, stage)
-    view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now, verdict)
+    view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now, verdict, running)
     wanted = objects.wanted_objects(view)
     settled = objects.settled_objects(view, wanted)
     actions = [*objects.writes(view, [each for each in wanted if key(each) not in settled])]
@@ -354,6 +355,7 @@ def _terms(view: JobView) -> Iterator[SendTerms]:
         spec.settings().own,
         pinned_keys(view),
         starting_silos(view.job, view.silos),
+        timeouts_to_send(view),
     )
     if wanted != view.observed.terms:
         yield SendTerms(wanted)

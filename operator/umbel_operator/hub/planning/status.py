@@ -12,24 +12,38 @@ from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.checks.risks import risks
 from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
-from umbel_operator.conditions import Condition, find, is_true, merge, timestamp
+from umbel_operator.conditions import Condition, find, is_true, merge, seconds, shortened, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer
 from umbel_operator.hub.planning import silo_table
+from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
 from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects, is_training
 from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.plan import RecordEvent
 from umbel_operator.hub.planning.server_pod import PodState
-from umbel_operator.hub.silos.participants import SiloStatus, summary
+from umbel_operator.hub.planning.timeouts import refuse_edits
+from umbel_operator.hub.round_times import is_same_time
+from umbel_operator.hub.silos.participants import SiloStatus, named, reasons_in, summary
 from umbel_operator.hub.silos.waiting import causes
 from umbel_operator.hub.view import JobView
 
 KEPT = 20  # rounds in the history
 COMMITTED = "Committed"  # as in the server's records
 ANNOUNCED = (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY)
+# The reasons for which a silo of a healthy job is not ready.
+NO_TROUBLE = (
+    *BEFORE_PLACEMENT,
+    "Submitting",
+    "Starting",
+    "ApprovalPending",
+    reasons.WAITING_FOR_TURN,
+    "Queued",
+    "Finished",
+)
+TIMES = ("deadline", "expectedEnd")  # fields of status.round
 PRIVACY = ("secureAggregation", "unit", "epsilon", "delta")
-WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK, reasons.SILOS_FAILING, reasons.SILOS_MISSING, reasons.TRAINING_WARNING)
+WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK, reasons.SILOS_FAILING, reasons.SILOS_MISSING)
 
 
 def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
@@ -44,10 +58,12 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     rows = silo_table.rows(view)
     conditions = [*_conditions(view, pod, waiting, before), *_blocked(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
+    conditions += _edits_without_effect(view)
+    round_ = _round(job, answer, before.get("round") or {}, ended="completionTime" in before)
     status: dict[str, Any] = {
         "observedGeneration": generation,
         "conditions": merge(before.get("conditions") or (), conditions, generation, view.now),
-        "round": _round(job, answer, before.get("round") or {}, ended="completionTime" in before),
+        "round": _with_times(round_, view, before.get("round") or {}),
     }
     if stage.started is not None:
         status["startTime"] = timestamp(stage.started)
@@ -57,6 +73,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
         ("curve", answer.get("curve") or before.get("curve")),
+        ("warnings", _warnings(answer) if answer else before.get("warnings")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
         ("silos", _silos(view.silos, stage, before, answer, rows)),
@@ -68,12 +85,47 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     return status
 
 
+def _with_times(round_: Mapping[str, Any], view: JobView, before: Mapping[str, Any]) -> dict[str, Any]:
+    """Adds the open round's deadline and the job's expected end, while the job trains."""
+    server = view.observed.server
+    untimed = {name: value for name, value in round_.items() if name not in TIMES}
+    if view.stage.outcome is not None or not view.stage.server_runs or not is_training(server):
+        return untimed
+    times = zip(TIMES, (server.times.deadline, server.times.expected_end), strict=True)
+    known = {name: at for name, at in times if at is not None}
+    # An operator that has lost sight of the server for a moment takes the times anew. That is worth no write.
+    if untimed.items() <= before.items() and "deadline" in before:
+        unmoved = all(name in before and is_same_time(at, seconds(before[name])) for name, at in known.items())
+        if unmoved or "deadline" not in known:
+            return dict(before)
+    return untimed | {name: timestamp(at) for name, at in known.items()}
+
+
+def _edits_without_effect(view: JobView) -> list[Condition]:
+    """Returns the condition SpecAccepted if the server, or else a silo, does not follow an edit."""
+    conditions = list(refuse_edits(view))
+    waiting = [silo.participant.name for silo in view.silos if silo.has_earlier_deadline]
+    if conditions or not waiting or view.stage.outcome is not None:
+        return conditions
+    message = (
+        f"spec.activeDeadlineSeconds: the longer deadline is not allowed yet in {named(waiting)}; clients there run "
+        "until the earlier one, so ask their administrators"
+    )
+    return [Condition(reasons.SPEC_ACCEPTED, "False", reasons.DEADLINE_NOT_APPROVED, message)]
+
+
+def _warnings(answer: Mapping[str, Any]) -> dict[str, str]:
+    return {kind: shortened(text) for kind, text in (answer.get("warnings") or {}).items()}
+
+
 def _training_warning(answer: Mapping[str, Any], before: Object) -> Iterable[Condition]:
     """Has the server's warnings, and outlasts the server. Its reason is the kind of the last one."""
     warnings = answer.get("warnings")
     kept = find(before.get("conditions"), reasons.TRAINING_WARNING)
     if warnings:
         yield Condition(reasons.TRAINING_WARNING, "True", list(warnings)[-1], "\n".join(warnings.values()))
+    elif kept and answer:
+        yield Condition(reasons.TRAINING_WARNING, "False", silo_table.RECOVERED)
     elif kept:
         yield Condition(reasons.TRAINING_WARNING, kept["status"], kept["reason"], kept["message"])
 
@@ -113,34 +165,53 @@ def _blocked(view: JobView) -> Iterable[Condition]:
 
 
 def announcements(before: Object, after: Object) -> list[RecordEvent]:
-    """Returns an Event for each condition that has changed, and one if finished rounds were lost."""
-    found = []
+    """Returns an Event for each condition that has changed, for each new warning, and if finished rounds were lost."""
+    events = []
     had, has = ((status.get("round") or {}).get("number", 0) for status in (before, after))
     if has < had:
         lost = f"{had} rounds had been committed, and the server has {has}: its volume was replaced"
-        found.append(RecordEvent("Warning", reasons.PROGRESS_LOST, lost))
+        events.append(RecordEvent("Warning", reasons.PROGRESS_LOST, lost))
     old = before.get("conditions")
     for condition in after["conditions"]:
         was = find(old, condition["type"])
         same = (was.get("status"), was.get("reason")) == (condition["status"], condition["reason"])
         if condition["type"] == reasons.ADMITTED and condition["reason"] in reasons.WAITS and not same:
-            found.append(RecordEvent("Normal", condition["reason"], condition["message"]))
-        elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not same and _worth_telling(condition, was):
+            events.append(RecordEvent("Normal", condition["reason"], condition["message"]))
+        elif condition["reason"] == reasons.SERVER_TOO_OLD and not same:
+            events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
+        elif condition["reason"] == reasons.SOME_NOT_READY:
+            if "completionTime" not in after and _has_new_trouble(condition, was):
+                events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
+        elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not same and _worth_telling(condition):
             warning = condition["type"] in WARNINGS or condition["status"] == "False"
             name = condition["type"] if condition["status"] == "True" else condition["reason"]
-            found.append(
+            events.append(
                 RecordEvent("Warning" if warning else "Normal", name, condition["message"] or condition["reason"])
             )
-    return found
+    # An operator of 0.5 has announced its warnings too, and kept them only in the condition.
+    announced = find(old, reasons.TRAINING_WARNING).get("message", "")
+    for kind, text in after.get("warnings", {}).items():
+        if kind not in before.get("warnings", {}) and text not in announced:
+            events.append(RecordEvent("Warning", reasons.TRAINING_WARNING, text))
+    return events
 
 
-def _worth_telling(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool:
+def _has_new_trouble(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool:
+    """Whether a client has stopped, or a silo has another fault than before. The first cause may pass, as when an
+    evicted pod is then refused by a quota. ``condition``, ``was``: SilosReady now and before."""
+    if not was:
+        return False  # the silos have had no time to answer
+    new = reasons_in(condition["message"]) - reasons_in(was.get("message", ""))
+    return was["status"] == "True" or any(reason not in NO_TROUBLE for _, reason in new)
+
+
+def _worth_telling(condition: Mapping[str, Any]) -> bool:
     """Whether a change deserves an Event: every condition that became true, and those that became false by a fault. A
     job that starts, waits, ends or is suspended deserves none."""
     if condition["status"] == "True":
         return True
     quiet = (reasons.STARTING, "Pending", reasons.SUSPENDED, reasons.ENDED, *reasons.WAITS, silo_table.RECOVERED)
-    return condition["reason"] not in quiet and (bool(was) or condition["reason"] != reasons.SOME_NOT_READY)
+    return condition["reason"] not in quiet
 
 
 def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> Iterable[Condition]:
@@ -249,7 +320,7 @@ def _silos_ready(stage: JobStage, silos: list[SiloStatus], pool: Pool | None) ->
         return Condition(type_, "False", _why_stopped(stage), "the clients are scaled to zero")
     if pool is not None:
         return Condition(type_, "True", reasons.ALL_READY, f"devices of pool {pool.name} take part")
-    if all(silo.ready for silo in silos):
+    if all(silo.ready or silo.has_model for silo in silos):
         return Condition(type_, "True", reasons.ALL_READY, f"{len(silos)} of {len(silos)}")
     return Condition(type_, "False", reasons.SOME_NOT_READY, summary(silos))
 

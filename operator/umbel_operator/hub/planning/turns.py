@@ -46,6 +46,7 @@ class Request:
     trains: bool = False
     queued: bool = False  # it waits only for the queues of its sites
     loading: bool = False  # enough clients run, or are being started
+    patience: float = 0.0  # how long its server waits for a silo that is absent
 
 
 @dataclass(frozen=True)
@@ -126,8 +127,10 @@ def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     blocked = _blocked(turn, queue, now)
     if blocked and not request.begun:  # a job that was admitted at the same time has taken the room
         return _before_admission(replace(turn, stage="Waiting"), queue, now)
-    if now < since + turn.patience:
-        return replace(turn, since=since, until=since + turn.patience)
+    # Stepping back stops the job's clients, which may train on through an outage of their links or of their server.
+    until = since + max(turn.patience, request.patience if request.begun else 0.0)
+    if now < until:
+        return replace(turn, since=since, until=until)
     waiting = frozenset(other.request.uid for other in queue.others(turn) if _waits_for(other, turn))
     if not waiting and not blocked:
         return replace(turn, since=since)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -10,7 +11,7 @@ from umbel.common.failure import Failure
 from umbel.job import FederatedJob, Resources
 from umbel.job import Silo as Participant
 from umbel.privacy.terms import needs_terms
-from umbel_operator.client_schema import lacking_resources
+from umbel_operator.client_schema import EARLIER_DEADLINE, lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, SiloState
@@ -23,7 +24,8 @@ NAMED = 20  # the most silos that one message names
 class SiloStatus:
     """A silo's part in the job. ``present``: it is to have a FederatedClient. ``member``: the server lets its client
     take part. ``lacks``: the resources for which its client waits; None if its agent cannot tell. ``failure``: as
-    its agent reports it."""
+    its agent reports it. ``has_model``: it has stored the final model. ``has_earlier_deadline``: it has not allowed
+    the job's longer activeDeadlineSeconds yet."""
 
     participant: Participant
     present: bool
@@ -33,6 +35,8 @@ class SiloStatus:
     message: str = ""
     lacks: tuple[str, ...] | None = ()
     failure: Failure | None = None
+    has_model: bool = False
+    has_earlier_deadline: bool = False
 
     def __str__(self) -> str:
         return f"{self.participant.name}: {self.reason}" + (f" ({self.message})" if self.message else "")
@@ -113,11 +117,22 @@ def _silo_status(
         reason = ready.get("reason") or reasons.NO_REPORT
         is_ready = ready.get("status") == "True"
     lacks = (CLIENT_SLOT,) if ready.get("reason") == reasons.WAITING_FOR_TURN else lacking_resources(ready)
-    failure = Failure.read(((client or {}).get("status") or {}).get("failure"))
+    report = (client or {}).get("status") or {}
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.
     member = accepted.get("status") != "False"
     known = ready.get("status") != "Unknown"
-    return SiloStatus(participant, True, member, is_ready, reason, trouble, lacks if known else None, failure)
+    return SiloStatus(
+        participant,
+        True,
+        member,
+        is_ready,
+        reason,
+        trouble,
+        lacks if known else None,
+        Failure.read(report.get("failure")),
+        has_model="finalModel" in report,
+        has_earlier_deadline=accepted.get("reason") == EARLIER_DEADLINE,
+    )
 
 
 def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState], too_old: tuple[str, ...]) -> SiloStatus:
@@ -143,7 +158,12 @@ def _conditions(client: Object | None) -> Iterable[Mapping[str, Any]]:
 def summary(statuses: Iterable[SiloStatus]) -> str:
     """Names the silos that are not ready, with their reasons. These concern only the lifecycle of clients and no
     data."""
-    return named([str(status) for status in statuses if not status.ready])
+    return named([str(status) for status in statuses if not (status.ready or status.has_model)])
+
+
+def reasons_in(message: str) -> set[tuple[str, str]]:
+    """Returns each silo that a `summary` names, with its reason."""
+    return set(re.findall(r"(?:^|, )([-a-z0-9.]+): (\w+)", message))
 
 
 def named(silos: Sequence[str]) -> str:

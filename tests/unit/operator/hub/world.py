@@ -27,6 +27,7 @@ from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.ownership import Occupant
 from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, RecordEvent, SendTerms, SetStatus
 from umbel_operator.hub.planning.reconcile import reconcile
+from umbel_operator.hub.round_times import RoundTimes, update_round_times
 from umbel_operator.hub.settings import HubSettings
 
 Object = dict[str, Any]
@@ -77,6 +78,7 @@ class World:
         self.write_failures: dict[Any, WriteFailure] = {}
         self.config_failures = server_pod.ConfigFailures()
         self.silent_since = self.unchanged_since = 0.0
+        self.times = RoundTimes()
         self.invalid = ""
         self.signs = False  # whether the hub has signed a certificate for each client
         self.serves_since = math.inf  # Unix time since when the server's container runs
@@ -103,6 +105,7 @@ class World:
         answer = {"uid": UID, "epoch": epoch, "phase": phase, **said, **more}
         self.server = {name: answer[name] for name in READ if name in answer}
         self.unchanged_since = self.now
+        self.times = update_round_times(self.times, answer, self.now)
 
     def ends(self, code: int = 0, message: str = "", restarts: int = 0) -> None:
         """Ends the server's process."""
@@ -140,7 +143,7 @@ class World:
             route_version="gateway.networking.k8s.io/v1",
             clients=self.clients,
             silos=self.silos,
-            server=ServerAnswer(self.server, silent_since=self.silent_since, unchanged_since=self.unchanged_since),
+            server=ServerAnswer(self.server, "", self.silent_since, self.unchanged_since, self.times),
             tls=TlsFiles("certificate", "key", "bundle"),
             bundle="bundle",
             certificates=dict.fromkeys(self.clients if self.signs else (), "certificate"),
