@@ -74,6 +74,12 @@ spec:
             status:
               description: Written by the operator; never read from a manifest.
               type: object
+              # Without it, Helm and Flux take a job to be healthy before the operator has seen it.
+              default: {observedGeneration: 0}
+              x-kubernetes-validations:
+              - rule: "!has(oldSelf.completionTime) || (has(self.completionTime) && self.completionTime == oldSelf.completionTime)"
+                message: the job has ended for good; to run it again, delete it and apply it again
+                reason: FieldValueForbidden
               properties:
                 observedGeneration:
                   description: Generation of the manifest that this status is about.
@@ -134,9 +140,9 @@ spec:
                   format: date-time
                 conditions:
                   description: >-
-                    Progressing (its reason is the job's state), Complete, Failed, Admitted, ServerReady, SilosReady,
-                    SilosFailing, SilosMissing, Suspended, OutputWritten, SettingsAtRisk, SpecAccepted, Reconciled,
-                    TrainingWarning.
+                    Progressing (its reason is the job's state), Complete, Failed, Stalled, Admitted, ServerReady,
+                    SilosReady, SilosFailing, SilosMissing, Suspended, OutputWritten, SettingsAtRisk, SpecAccepted,
+                    Reconciled, TrainingWarning.
                   type: array
                   maxItems: 32
                   x-kubernetes-list-type: map

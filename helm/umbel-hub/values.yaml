@@ -20,6 +20,9 @@ image:
 # Secrets in the release's namespace for pulling images.
 imagePullSecrets: []
 
+# Number of operators. One reconciles, and a second takes over within 30 s. Both answer silos that join.
+replicas: 1
+
 # Whether the chart's pods and the jobs' servers run as user and group 65532. Set it to false if the cluster chooses
 # users itself and refuses pods that name one, as OpenShift does.
 fixedUser: true

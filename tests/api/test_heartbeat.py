@@ -13,7 +13,7 @@ import pytest
 from umbel_cluster.api import Api
 
 from umbel_operator import health
-from umbel_operator.health import Heartbeat
+from umbel_operator.hub import lease
 from umbel_operator.kube import Kube
 
 from .hub import until
@@ -21,14 +21,14 @@ from .proxy import Proxy, kubeconfig_for
 
 pytestmark = pytest.mark.api
 NAMESPACE = "heard"
-TOLERATED = 6  # heartbeats: one every 20 s, and the seventh is written two minutes after the first
+TOLERATED = 24  # heartbeats: one every 5 s, and the next is written two minutes after the first
 
 
 class Probed:
     """A heartbeat that is written when the test says so, and the result of a probe."""
 
     def __init__(self, kube: Kube) -> None:
-        self.heart = Heartbeat(kube, NAMESPACE)
+        self.heart = lease.OperatorLease(kube, NAMESPACE)
         self.url = ""
 
     async def after(self, beats: int) -> int:
@@ -58,7 +58,7 @@ async def test_a_dead_watch_fails_the_probe_and_a_missing_api_server_does_not(
     try:
         await probed.comes(lambda: proxy.watches, "a watch")
         await _scene(probed, proxy)
-        monkeypatch.setattr(health, "BEAT_SECONDS", 0.05)
+        monkeypatch.setattr(lease, "BEAT_SECONDS", 0.05)
         tasks.append(asyncio.create_task(probed.heart.run()))
         await probed.next_echo()
         await probed.next_echo()

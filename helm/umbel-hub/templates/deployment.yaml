@@ -6,8 +6,9 @@ metadata:
   labels:
     {{- include "umbel-hub.operatorLabels" . | nindent 4 }}
 spec:
-  # Only one operator may run at a time, because a second one would miss the writes of the first.
-  replicas: 1
+  # Only the holder of the Lease reconciles.
+  replicas: {{ .Values.replicas | default 1 }}
+  # An operator of 0.5 or earlier does not wait for the Lease, so it must not run beside another.
   strategy:
     type: Recreate
   revisionHistoryLimit: 2
@@ -98,7 +99,7 @@ spec:
             - {name: entrance-join, containerPort: 8445}
             {{- end }}
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           # Fails when the heartbeat does not come back on a watch, never because the API server is away.

@@ -85,7 +85,7 @@ metadata:
   labels:
     {{- include "umbel-hub.labels" . | nindent 4 }}
 rules:
-  # The operator writes its heartbeat into a Lease.
+  # Only the operator that holds this Lease reconciles. Its renewals are the heartbeat.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

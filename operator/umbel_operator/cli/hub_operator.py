@@ -77,7 +77,7 @@ def run_command(
     submitters_checked: bool,
     **traces: Any,
 ) -> None:
-    """Run the operator of a hub until it is stopped. A hub has one operator."""
+    """Run the operator of a hub until it is stopped. A second one waits until the first is gone."""
     from umbel_operator.cli import hub_servers_option
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.kube import Kube

@@ -52,6 +52,9 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
         keys = rotation.keys_of(secret) if secret is not None else None
     except ValueError as error:
         fault = str(error)
+    silos = await kube.list(SILO)
+    if secret is None and any(map(rotation.may_trust_a_ca, silos)):
+        fault = rotation.missing_message(namespace)
     told = await kube.get(CONFIG_MAP, address.NAME, namespace)
     return HubState(
         now=kube.now(),
@@ -59,7 +62,7 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
         keys=keys,
         fault=fault,
         join_url=(told or {}).get("data", {}).get(address.URL, ""),
-        silos=await kube.list(SILO),
+        silos=silos,
         jobs=await kube.list(FEDERATED_JOB),
     )
 

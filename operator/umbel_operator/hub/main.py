@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Coroutine, Iterator
-from typing import Any
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
 
 from umbel.wire import pki
 from umbel.wire.listening import listen
@@ -21,6 +22,7 @@ from umbel_operator.hub.job_metrics import curve_metrics, job_metrics, listed, p
 from umbel_operator.hub.join import address
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.join.service import JoinService
+from umbel_operator.hub.lease import OperatorLease
 from umbel_operator.hub.observed import SiloState
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.hub.silos.client_index import ClientIndex
@@ -32,6 +34,7 @@ START_PAUSE_SECONDS = 2.0
 STOP_SECONDS = 15.0
 
 Work = Coroutine[Any, Any, None]
+T = TypeVar("T")
 
 GAUGE_SECONDS = 5.0
 
@@ -45,56 +48,86 @@ async def serve(
     version: str,
     stop: asyncio.Event,
 ) -> None:
-    """Runs the operator until ``stop`` is set. Waits for the API server if it cannot be reached at the start."""
+    """Runs the operator until ``stop`` is set. Waits for the API server, for its CA and for its Lease. Raises
+    LeaseLost."""
     metrics = HubMetrics(version)
-    heartbeat = health.Heartbeat(kube, settings.namespace)
+    lease = OperatorLease(kube, settings.namespace)
+    kube.check_write = lease.check_write
+    has_ca = asyncio.Event()
 
     def text() -> bytes:
-        metrics.echoed(time.time() - (time.monotonic() - heartbeat.echoed))
+        metrics.echoed(time.time() - (time.monotonic() - lease.echoed))
         return metrics.text()
+
+    def is_ready() -> bool:
+        return has_ca.is_set() and lease.alive()
+
+    async def operate() -> None:
+        ca = await _until_it_works(lambda: signing.load_or_create(kube, settings), settings, stop)
+        if ca is None:
+            return
+        loops = JobLoops()
+        silos = SiloRegistry(kube, loops.silos_changed)
+        clients = ClientIndex(kube, loops.client_changed)
+        context = HubContext(kube, ca, silos, clients, settings, metrics, loops.turns)
+        stack.push_async_callback(context.admin.close)
+        # Every replica is behind the Services, so one that waits for the Lease has to answer silos too.
+        work = [keep_gauges(loops, context), signing.keep(kube, settings, ca, loops.ca_changed)]
+        if joining is not None and listening is not None:
+            service = JoinService(
+                JoinApi(kube, joining.api_url, joining.api_authorities), ca, settings, metrics.registry
+            )
+            work.append(service.run(listening))
+            if inner is not None:
+                work.append(service.run(inner, for_entrance=True))
+        has_ca.set()
+        await _run(_lead(lease, loops, context, joining, version, stop), work, stop)
 
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(kube.close)
         listening = stack.enter_context(listen(joining.host, joining.port)) if joining is not None else None
         inner = stack.enter_context(listen(*joining.for_entrance)) if joining and joining.for_entrance else None
-        stack.push_async_callback((await health.serve(host, port, heartbeat.alive, text)).cleanup)
-        signing = await _when_reachable(kube, settings, stop)
-        if signing is None:
+        stack.push_async_callback((await health.serve(host, port, lease.alive, text, is_ready)).cleanup)
+        list_jobs = partial(kube.request, "GET", FEDERATED_JOB.path(), params={"limit": "1"})
+        if await _until_it_works(list_jobs, settings, stop) is None:
             return
-        loops = JobLoops()
-        silos = SiloRegistry(kube, loops.silos_changed)
-        clients = ClientIndex(kube, loops.client_changed)
-        context = HubContext(kube, signing, silos, clients, settings, metrics, loops.turns)
-        stack.push_async_callback(context.admin.close)
-        work = [heartbeat.run(), heartbeat.listen(), *_watches(loops, context)]
-        if joining is not None and listening is not None:
-            grants = JoinApi(kube, joining.api_url, joining.api_authorities)
-            service = JoinService(grants, signing, settings, metrics.registry)
-            work += [service.run(listening), address.keep(kube, settings, joining, signing)]
-            if inner is not None:
-                work += [service.run(inner, for_entrance=True), certificate.keep(kube, settings, signing)]
-        else:
-            work.append(address.withdraw(kube, settings))
-        logs.info("ready", version=version)
-        await _run(kopf_runner.run(handlers.registry(loops, context), kopf_runner.kopf_settings(), stop), work, stop)
+        stack.push_async_callback(lease.release)
+        # The Lease is held also without a CA: `umbel hub restore` has to see that an operator would start its jobs.
+        await _run(operate(), [lease.run(), lease.listen()], stop)
 
 
-def _watches(loops: JobLoops, context: HubContext) -> Iterator[Work]:
-    """Yields the parts that run beside kopf until the operator stops."""
+async def _lead(
+    lease: OperatorLease,
+    loops: JobLoops,
+    context: HubContext,
+    joining: JoinSettings | None,
+    version: str,
+    stop: asyncio.Event,
+) -> None:
+    """Waits for the Lease, and then does what only one operator may do, until ``stop`` is set."""
+    events = [asyncio.create_task(event.wait()) for event in (lease.acquired, stop)]
+    try:
+        await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in events:
+            task.cancel()
+    if stop.is_set():
+        return
     kube = context.kube
+    settings = context.settings
     clients = context.clients
-    yield context.silos.run()
-    yield clients.run()
-    yield loops.watch_pods(kube)
-    yield orphans.keep(kube, clients, loops.by_uid.keys)
-    yield keep_gauges(loops, context)
-    yield signing.keep(kube, context.settings, context.ca, loops.ca_changed)
+    work = [context.silos.run(), clients.run(), loops.watch_pods(kube), orphans.keep(kube, clients, loops.by_uid.keys)]
+    work.append(address.keep(kube, settings, joining, context.ca) if joining else address.withdraw(kube, settings))
+    if joining is not None and joining.for_entrance:
+        work.append(certificate.keep(kube, settings, context.ca))
+    logs.info("ready", version=version)
+    await _run(kopf_runner.run(handlers.registry(loops, context), kopf_runner.kopf_settings(), stop), work, stop)
 
 
-async def _run(kopf_run: Work, work: list[Work], stop: asyncio.Event) -> None:
-    """Runs everything until ``stop`` is set or a part ends. Reconciles that have begun are completed. Raises the error
-    that a part ended with."""
-    handling = asyncio.create_task(kopf_run)
+async def _run(main: Work, work: list[Work], stop: asyncio.Event) -> None:
+    """Runs everything until ``stop`` is set or a part ends. ``main`` ends by itself then, and gets time to complete the
+    reconciles that have begun. Raises the error that a part ended with."""
+    handling = asyncio.create_task(main)
     others = [asyncio.create_task(each) for each in work]
     try:
         done, _ = await asyncio.wait([handling, *others], return_when=asyncio.FIRST_COMPLETED)
@@ -108,12 +141,13 @@ async def _run(kopf_run: Work, work: list[Work], stop: asyncio.Event) -> None:
         await asyncio.gather(*others, handling, return_exceptions=True)
 
 
-async def _when_reachable(kube: Kube, settings: HubSettings, stop: asyncio.Event) -> signing.HubCA | None:
-    """Returns the hub's CA once the API server answers and has Umbel's kinds; None if ``stop`` is set before."""
+async def _until_it_works(call: Callable[[], Awaitable[T]], settings: HubSettings, stop: asyncio.Event) -> T | None:
+    """Repeats a call to the API server, and returns its result; None if ``stop`` is set before."""
     while not stop.is_set():
         try:
-            await kube.request("GET", FEDERATED_JOB.path(), params={"limit": "1"})
-            return await signing.load_or_create(kube, settings)
+            return await call()
+        except signing.MissingCA as error:
+            logs.error("waiting for the hub's CA", error=str(error))
         except (ApiError, ValueError) as error:
             missing = (
                 f"the definitions or the namespace are missing: apply crds/, and create namespace {settings.namespace}"
@@ -121,9 +155,9 @@ async def _when_reachable(kube: Kube, settings: HubSettings, stop: asyncio.Event
             logs.warning(
                 "waiting for the hub's API", error=missing if getattr(error, "status", 0) == 404 else str(error)
             )
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(START_PAUSE_SECONDS):
-                    await stop.wait()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(START_PAUSE_SECONDS):
+                await stop.wait()
     return None
 
 

@@ -8,6 +8,7 @@ from typing import Final
 PROGRESSING: Final = "Progressing"
 COMPLETE: Final = "Complete"
 FAILED: Final = "Failed"
+STALLED: Final = "Stalled"  # repeats Failed, for Helm and Flux
 ADMITTED: Final = "Admitted"
 SERVER_READY: Final = "ServerReady"
 SILOS_READY: Final = "SilosReady"

@@ -94,9 +94,13 @@ def kind_of(obj: Mapping[str, Any]) -> Kind:
 
 
 class Kube:
-    """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`."""
+    """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`.
+
+    ``check_write`` gets the path of each request other than GET just before it is sent, and may raise ApiError.
+    """
 
     def __init__(self, read: Callable[[], Access], changed: Callable[[], object] = lambda: None) -> None:
+        self.check_write: Callable[[str], None] = lambda _: None
         self._connection = ApiConnection(read, changed)
         self._slots = asyncio.Semaphore(CALLS_AT_ONCE)
         self._server_lead: float | None = None  # how far the server's clock is ahead of the monotonic clock
@@ -300,14 +304,14 @@ class Kube:
         within = aiohttp.ClientTimeout(total=CALL_SECONDS)
         for attempt in (1, 2):
             try:
-                async with (
-                    self._slots,
-                    self._connection.call(
+                async with self._slots:
+                    if method != "GET":
+                        self.check_write(path)
+                    async with self._connection.call(
                         method, path, params, within=within, body=body, content_type=content_type, accept=accept
-                    ) as response,
-                ):
-                    self._read_clock(response.headers.get("Date"))
-                    text = await response.text()
+                    ) as response:
+                        self._read_clock(response.headers.get("Date"))
+                        text = await response.text()
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
             if response.status == 401 and attempt == 1:

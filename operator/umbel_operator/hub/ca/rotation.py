@@ -144,3 +144,17 @@ def from_backup(text: bytes) -> Keys:
     """Reads the content of a backup file. Raises ValueError."""
     ca = chain.read(text)
     return Keys(chain.of(ca), ca.key_pem)
+
+
+def may_trust_a_ca(silo: Object) -> bool:
+    """Whether a CA existed since this Silo was made. A new hub may get its Silos before its operator first starts, but
+    then they have neither a status nor an invitation."""
+    return bool(silo.get("status")) or names.INVITED_UNTIL in (silo["metadata"].get("annotations") or {})
+
+
+def missing_message(namespace: str) -> str:
+    return (
+        f"Secret {CA_SECRET} is missing in namespace {namespace}, and the hub's silos would not trust a new CA; "
+        "restore it with `umbel hub ca restore FILE`, or stop the operator and run `umbel hub restore FILE`. Without a "
+        "backup, remove all silos and invite them again"
+    )

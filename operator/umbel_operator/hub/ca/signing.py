@@ -20,24 +20,32 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from umbel.common.files import write_private
+from umbel.errors import UmbelError
 from umbel.wire import pki
 from umbel_operator import logs
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.ca.rotation import CA_SECRET
 from umbel_operator.hub.observed import Object, TlsFiles
 from umbel_operator.hub.settings import HubSettings
-from umbel_operator.kube import SECRET, ApiError, Kube
+from umbel_operator.kube import SECRET, SILO, ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError
 
 KEEP_SECONDS = 5.0
 
 
+class MissingCA(UmbelError):
+    """The hub has lost the CA that its silos trust."""
+
+
 async def load_or_create(kube: Kube, settings: HubSettings) -> HubCA:
-    """Reads the hub's CA, or makes it. If two operators start at once, the second one uses the first one's."""
+    """Reads the hub's CA, or makes it for a new hub. If two operators start at once, the second one uses the first
+    one's. Raises MissingCA."""
     while True:
         live = await kube.get(SECRET, CA_SECRET, settings.namespace)
         if live is not None:
             return HubCA(rotation.keys_of(live).ca(), settings)
+        if any(map(rotation.may_trust_a_ca, await kube.list(SILO))):
+            raise MissingCA(rotation.missing_message(settings.namespace))
         try:
             await kube.create(rotation.new_secret_of(rotation.new_keys(), settings.namespace))
         except ApiError as error:

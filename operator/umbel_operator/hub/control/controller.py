@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from umbel_operator import logs, names
-from umbel_operator.conditions import Condition, find, merge
+from umbel_operator.conditions import Condition, find, has_status, merge
 from umbel_operator.hub import reasons
 from umbel_operator.hub.admin import Unreachable
 from umbel_operator.hub.ca.client_certificates import ClientCertificates
@@ -50,7 +50,7 @@ class JobController:
         self.has_planned = False
         self._context = context
         self._edited = edited
-        self._has_begun = "status" in obj
+        self._has_begun = has_status(obj)
 
     # ---- the job itself
 
@@ -98,6 +98,13 @@ class JobController:
         before = self.cache.observed if stale.clients == frozenset() else self.cache.expanded()
         observed = await self._context.reader.read(self.obj, before, stale, known, self.writes.applied)
         self.cache.store_read(observed, stale, known, time.monotonic())
+        # No watch reports the model volume, whose deletion is one reason for which no node takes the pod.
+        if (
+            server_pod.is_unschedulable(observed.pod)
+            and not server_pod.is_unschedulable(before.pod)
+            and not stale.objects
+        ):
+            await self.read(Stale(True, False, frozenset()))
 
     async def read_server(self) -> None:
         """Reads the server's status, if its pod runs. A request to a Service without a pod would only time out."""

@@ -36,7 +36,7 @@ from umbel.manifest.changes import changed_settings
 from umbel.manifest.resolve import usual_updates
 from umbel.manifest.strategies import DEFAULTS_RELEASE
 from umbel_operator import names
-from umbel_operator.conditions import Condition, merge, seconds, timestamp
+from umbel_operator.conditions import Condition, find, merge, seconds, timestamp
 from umbel_operator.digest import digest
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import server
@@ -370,6 +370,11 @@ def _status_actions(obj: Object, after: dict[str, Any]) -> list[Action]:
     after = {**after, **{name: before[name] for name in (names.ORIGINAL_UID, earlier_job.RECORD) if name in before}}
     if not _began_earlier(obj):
         after = {**after, DEFAULTS: DEFAULTS_RELEASE}
+    failed = find(after.get("conditions"), reasons.FAILED)
+    if failed:
+        # Helm and Flux know only this name. There is no Reconciling or Ready, with which they would wait for the end.
+        others = [condition for condition in after["conditions"] if condition["type"] != reasons.STALLED]
+        after = {**after, "conditions": [*others, {**failed, "type": reasons.STALLED}]}
     if before == after:
         return []
     return [SetStatus(after), *(status.announcements(before, after) if "conditions" in after else ())]

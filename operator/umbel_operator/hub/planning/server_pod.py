@@ -123,6 +123,10 @@ def is_expected(job: Object) -> bool:
     return job["spec"].get("suspend") is not True and "completionTime" not in status and not waits
 
 
+def is_unschedulable(pod: Object | None) -> bool:
+    return find(((pod or {}).get("status") or {}).get("conditions"), "PodScheduled").get("status") == "False"
+
+
 def may_be_lost(pod: Object) -> bool:
     """Whether the pod may be on a node that does not answer any more."""
     ready = find((pod.get("status") or {}).get("conditions"), "Ready")

@@ -199,6 +199,9 @@ class Api:
     async def get(self, *_: object) -> dict[str, Any] | None:
         return self.secret
 
+    async def list(self, *_: Any) -> tuple[()]:
+        return ()
+
     async def create(self, obj: dict[str, Any]) -> dict[str, Any]:
         if self.late:
             made = pki.Authority.generate()

@@ -140,7 +140,7 @@ def test_a_server_that_works_ends_its_job_itself(phase: str, unchanged: int) -> 
         ("Closing", 100, 300),
         ("Releasing", 100, 300),
         ("Training", 100, 900),
-        ("Evaluating", 100, 420),
+        ("Evaluating", 100, 900),
         ("Closing", 5000, 5060),
     ],
 )

@@ -38,9 +38,15 @@ class Api:
 
     async def create(self, obj: Object, **_: Any) -> Object:
         self.objects[obj["metadata"]["name"]] = obj
-        return obj
+        return {**obj, "metadata": {**obj["metadata"], "resourceVersion": "1"}}
 
     apply = create
+
+    async def patch(self, _: Any, name: str, *__: Any) -> Object | None:
+        return self.objects.get(name)
+
+    def now(self) -> float:
+        return 0.0
 
     async def watch(self, *_: Any, **__: Any) -> AsyncIterator[tuple[str, Object]]:
         yield "SYNCED", {}
