@@ -110,7 +110,7 @@ def every_kind_of_silo(hub: HubWithPods, job: Path) -> Iterator[list[Administrat
     for silo in ("clinic", "hospital"):
         site = {"policy": MANUAL, "datasets": {MIXED[silo]: {"volumeClaim": silo, "subPath": "rows.csv"}}}
         hub.install_silo(silo, site, (job / f"data/{MIXED[silo]}.csv").read_text())
-        access = person(hub.node, "--role=umbel-agent-approver", silo, hub.folder / f"{silo}-approver")
+        access = person(hub.node, "--role=umbel-silo-agent-approver", silo, hub.folder / f"{silo}-approver")
         administrators.append(partial(_in_cluster, access, silo))
     with (
         slurm.running("journeys", within=hub.node.inside([])) as site,

@@ -39,7 +39,7 @@ def job_for_config_map(view: JobView) -> FederatedJob:
     rounds = spec.rounds.model_copy(
         update={
             "timeout_seconds": kept["timeoutSeconds"],
-            "grace_seconds": kept["graceSeconds"],
+            "grace_seconds": float(running["rounds"]["graceSeconds"]),  # JSON has written 60.0 as 60
             "gather_seconds": kept["gatherSeconds"],
         }
     )

@@ -106,6 +106,17 @@ def test_a_refused_pod() -> None:
     assert ready.reason == "PodNotAdmitted"
 
 
+@pytest.mark.parametrize("code", [75, 137, 143])
+def test_an_evicted_pod_whose_successor_a_quota_refuses_has_not_crashed(code: int) -> None:
+    evicted = pod(state={"terminated": ended(code)})
+    evicted["metadata"]["deletionTimestamp"] = timestamp(NOW)
+    assert diagnose([evicted], now=NOW).ready.reason == "Pending"
+    failure = {"type": "ReplicaFailure", "status": "True", "message": "exceeded quota: q, requested: pods=1, used:"}
+    assert (
+        diagnose([evicted], deployment={"status": {"conditions": [failure]}}, now=NOW).ready.reason == "PodNotAdmitted"
+    )
+
+
 def test_pending_for_long_is_another_reason() -> None:
     soon, late = (diagnose([pod()], pending_seconds=seconds, now=NOW) for seconds in (299.0, 300.0))
     assert (soon.ready.reason, soon.again) == ("Pending", pytest.approx(1))
