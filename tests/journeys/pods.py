@@ -44,7 +44,7 @@ class HubWithPods(Hub):
         bundle = umbel("silo", "invite", silo, "--kubeconfig", self.node.kubeconfig)
         values = self.folder / f"{silo}.yaml"
         values.write_text(yaml.safe_dump({"site": {"silo": silo, **site}, "join": {"bundle": bundle}}))
-        charts.helm("install", "umbel", charts.SILO, "-n", silo, "-f", values, kubeconfig=self.node.kubeconfig)
+        charts.helm("install", "umbel-silo", charts.SILO, "-n", silo, "-f", values, kubeconfig=self.node.kubeconfig)
 
     def await_silos(self) -> None:
         self.node.kubectl("wait", "silos", "--all", "--for=condition=Ready", "--timeout=240s", seconds=250)

@@ -41,13 +41,13 @@ class HubWithAgents(Hub):
         self._agents: dict[str, Agent] = {}
 
     @contextlib.contextmanager
-    def agent(self, silo: str, backend: Object, **environment: str) -> Iterator[None]:
+    def agent(self, silo: str, backend: Object, policy: Object = POLICY, **environment: str) -> Iterator[None]:
         datasets.write(self.data, [silo])
         (self.folder / silo).mkdir()
         access = self.folder / silo / "hub.kubeconfig"
         access.touch(0o600)
         access.write_text(umbel("silo", "add", silo, "--kubeconfig", self._api.kubeconfig))
-        site = {"silo": silo, "policy": POLICY, "datasets": {silo: {"path": str(self.data / silo), "table": OFFER}}}
+        site = {"silo": silo, "policy": policy, "datasets": {silo: {"path": str(self.data / silo), "table": OFFER}}}
         agent = Agent(silo, self.folder / silo, site | backend, [f"--backend={name}" for name in backend], environment)
         self._agents[silo] = agent
         agent.start()

@@ -3681,6 +3681,13 @@ spec:
           status:
             description: Written by the operator; never read from a manifest.
             type: object
+            default:
+              observedGeneration: 0
+            x-kubernetes-validations:
+            - rule: '!has(oldSelf.completionTime) || (has(self.completionTime) && self.completionTime
+                == oldSelf.completionTime)'
+              message: the job has ended for good; to run it again, delete it and apply it again
+              reason: FieldValueForbidden
             properties:
               observedGeneration:
                 description: Generation of the manifest that this status is about.
@@ -3742,7 +3749,7 @@ spec:
                 type: string
                 format: date-time
               conditions:
-                description: Progressing (its reason is the job's state), Complete, Failed, Admitted,
+                description: Progressing (its reason is the job's state), Complete, Failed, Stalled, Admitted,
                   ServerReady, SilosReady, SilosFailing, SilosMissing, Suspended, OutputWritten, SettingsAtRisk,
                   SpecAccepted, Reconciled, TrainingWarning.
                 type: array
@@ -3805,6 +3812,22 @@ spec:
                     description: Committed rounds of the total, as 12/30.
                     type: string
                     maxLength: 64
+                  deadline:
+                    description: When the training of the open round has to end. It stays until the round
+                      is released.
+                    type: string
+                    format: date-time
+                  expectedEnd:
+                    description: When the job will probably end, by the pace of its rounds so far.
+                    type: string
+                    format: date-time
+              warnings:
+                description: The texts of the condition TrainingWarning, by their kinds.
+                type: object
+                maxProperties: 32
+                additionalProperties:
+                  type: string
+                  maxLength: 1024
               history:
                 description: The last rounds that were released, oldest first. Counts of members name
                   nobody.

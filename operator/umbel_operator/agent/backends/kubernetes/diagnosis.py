@@ -56,7 +56,8 @@ def diagnose(
     """``unbound``: names of the volumes that are not bound. ``pending_seconds``: for how long no container has run, as
     far as it was observed."""
     pod = newest(pods)
-    if pod is None:
+    # The exit code of a pod that was evicted or deleted is no crash. What matters is why it has no successor.
+    if pod is None or ("deletionTimestamp" in pod["metadata"] and not running([pod])):
         failure = find(((deployment or {}).get("status") or {}).get("conditions"), "ReplicaFailure")
         if failure.get("status") == "True":
             missing = re.search(r"(service account) .* not found|no (PriorityClass) with", failure.get("message", ""))
@@ -174,7 +175,7 @@ def _container_diagnosis(pod: Object, now: float, shares_exceptions: bool) -> Di
         return replace(_end_diagnosis(last, shares_exceptions), again=max(0.5, SETTLED_SECONDS - alive))
     if last is None:
         return None
-    if last.get("exitCode") == 0:
+    if last.get("exitCode") in (exit_codes.DONE, exit_codes.STOPPED):
         return not_ready(PENDING, "the client has ended and is being started again")
     return _end_diagnosis(last, shares_exceptions)
 

@@ -31,7 +31,9 @@ SERVER = "umbel.dev/server"
 TABLE_DIGEST = "umbel.dev/table-digest"
 RETAINED = "umbel.dev/retained"
 TMP_SIZE = "10Gi"
-GRACE_SECONDS = 15  # so that 30 s after a job's deletion nothing of it is left
+# This does not follow the round's timeout: a client that is told to stop does not finish its epoch, and a silo must be
+# able to end a job, or drain a node, at once. So 30 s after a job's deletion nothing of it is left.
+GRACE_SECONDS = 15
 SERVER_PORT = 8443  # the port of the server's pod, to which a NodePort or Service leads if both are in one cluster
 # A NetworkPolicy applies to the port of the pod that answers, and OpenShift's DNS pods listen on 5353.
 DNS_PORTS = (53, 5353)
