@@ -23,6 +23,7 @@ import umbel
 from umbel.aggregation import member_dp
 from umbel.aggregation.round import RoundAggregation
 from umbel.aggregation.strategy import StrategyError
+from umbel.client import reuse
 from umbel.client.state import ClientFiles
 from umbel.core import topk_error_feedback
 from umbel.core.global_model import GlobalModel
@@ -55,6 +56,8 @@ def check(case: Case, folder: Path, kinds=(Deployment, MaskedDeployment)) -> Dep
     played = kinds[bool(case.masks)](case, folder)
     played.run()
     assert (played.end.outcome, len(played.rounds), played.happened) == ("Complete", case.total, True)
+    if case.event not in ("client restart", "refused update"):  # whatever else happens, a silo keeps its work
+        assert max(played.trainings.values()) == 1
     wanted = Federation(case, played.rounds, played.noise and played.noise.normal)
     for version, model in enumerate(wanted.models):
         found = played.layout.views(played.model.query.model_in(played.broadcasts[version]))
@@ -261,6 +264,10 @@ FAULTS = {
     "a restart forgets the server's residual": (
         Case(event="server restart in training", model_codec="Int4"),
         (GlobalModel, "arrays", lambda self: {}),
+    ),
+    "a silo trains again for a new attempt": (
+        Case(event="server restart in training", codec="Int4"),
+        (reuse, "DECIDING_FIELDS", (*reuse.DECIDING_FIELDS, "epoch")),
     ),
     "a silo forgets its residual": (Case(codec="Int4"), (ClientFiles, "propose", lambda self, task, state, receipt: 0)),
     "a restart forgets the server's control": (
