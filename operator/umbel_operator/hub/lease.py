@@ -160,10 +160,10 @@ class OperatorLease:
         counted, not timed, because an outage of the API server is no reason for a restart, however long it lasts."""
         return self._unheard * BEAT_SECONDS <= DEAF_SECONDS
 
-    def _log_once(self, message: str, why: str) -> None:
+    def _log_once(self, message: str, error: str) -> None:
         if self._last_logged != message:
             self._last_logged = message
-            logs.warning(message, why=why)
+            logs.warning(message, error=error)
 
 
 def _has_ended_here(holder: str) -> bool:
