@@ -12,7 +12,7 @@ import pytest
 
 from umbel.client.scripts import checkpoints
 from umbel.script.checkpoint import TENSORS
-from umbel.sdk.api import Done
+from umbel.sdk.api import Done, ScriptFailed
 from umbel.sdk.steps import Progress
 
 from .study import Study
@@ -108,6 +108,17 @@ def test_a_cancelled_validation_costs_no_restart_and_no_epoch(new_silo: NewSilo)
         silo.client.evaluate({"w": silo.model.copy()}, context)
         silo.published = {"loss": 1.0}
     assert silo.epochs() == "0123"
+
+
+def test_an_unexpected_answer_is_a_failure_and_not_the_scripts_end(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0])
+    (study.folder / "confused.py").write_text(
+        "import numpy, umbel.script as script\n"
+        "for _ in script.rounds(range(2), {'w': numpy.zeros(3)}, examples=1):\n"
+        "    script._run._start(script._run._model.weights, 1)\n"
+    )
+    with pytest.raises(ScriptFailed, match="has answered the task 'train' with LoopReached"):
+        Alone(study, tmp_path, script="confused.py").train()
 
 
 def test_a_change_of_the_weights_between_two_rounds_survives_a_restart(new_silo: NewSilo) -> None:

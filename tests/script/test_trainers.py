@@ -92,6 +92,7 @@ class PlayedSilo:
         if isinstance(answer, Trained) and task.round in self._kills_within:
             self._kills_within.remove(task.round)
             raise Killed
+        assert not isinstance(answer, LoopReached) or self.task.kind == "initial"
         self.model = sent or self.model
         if isinstance(answer, LoopReached | Validated):
             self.counts.add(answer.examples)
@@ -235,6 +236,8 @@ def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: 
         ("transformers", "own-metric", "decides by eval_other"),
         ("keras", "own-metric", "decides by loss"),
         ("lightning", "inner-validation", "val_check_interval would validate the silo's own model"),
+        ("lightning", "timed-validation", "give it a number of batches"),
+        ("lightning", "interval-inside-step", "make it a multiple of accumulate_grad_batches"),
         ("transformers", "inner-validation", "eval_steps to a multiple of 3"),
         ("lightning", "uncounted", "held-out examples cannot be counted"),
         ("keras", "uncounted", "held-out examples cannot be counted"),

@@ -13,7 +13,8 @@ import random
 import secrets
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -108,7 +109,7 @@ class KeptObjects:
         """
         tensors = TensorWriter()
         pickles = self._pickles(tensors)
-        generators = silo.gather({name: access.get() for name, access in _generators().items()})
+        generators = silo.gather(default_generator_states())
         saved = {"position": tuple(position), "kinds": self._kinds, "pickles": pickles, "by_rank": generators}
 
         def save() -> None:
@@ -149,10 +150,7 @@ class KeptObjects:
         saved = self._read(folder)
         self._restore_objects(self._order, saved, folder, silo)
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
-        generators = by_rank[silo.rank % len(by_rank)]  # the silo may have got more ranks
-        for name, access in _generators().items():
-            if name in generators:
-                access.set(generators[name])
+        restore_default_generators(by_rank[silo.rank % len(by_rank)])  # the silo may have got more ranks
 
     def _read(self, folder: Path) -> Any:
         with (folder / KEPT).open("rb") as file:
@@ -241,11 +239,30 @@ def _refill(kept: dict[Any, Any], state: dict[Any, Any]) -> None:
     kept.update(state)
 
 
+def default_generator_states() -> dict[str, Any]:
+    return {name: access.get() for name, access in _generators().items()}
+
+
+def restore_default_generators(states: Mapping[str, Any]) -> None:
+    for name, access in _generators().items():
+        if name in states:
+            access.set(states[name])
+
+
 def _generators() -> dict[str, StateAccess]:
-    found = {"random": StateAccess(random.getstate, random.setstate), "numpy": _access(np.random)}
+    generators = {"random": StateAccess(random.getstate, random.setstate), "numpy": _access(np.random)}
     torch = sys.modules.get("torch")
     if torch:
-        found["torch"] = _access(torch.default_generator)
-        if torch.cuda.is_initialized():
-            found["cuda"] = StateAccess(torch.cuda.get_rng_state_all, torch.cuda.set_rng_state_all)
-    return found
+        generators["torch"] = _access(torch.default_generator)
+        for name in ("cuda", "xpu"):
+            gpus = getattr(torch, name)
+            if gpus.is_initialized():
+                generators[name] = StateAccess(gpus.get_rng_state_all, partial(_set_gpu_generators, gpus))
+        if torch.backends.mps.is_available():
+            generators["mps"] = StateAccess(torch.mps.get_rng_state, torch.mps.set_rng_state)
+    return generators
+
+
+def _set_gpu_generators(gpus: Any, states: Sequence[Any]) -> None:
+    """The process may see fewer GPUs than the one that has saved the states."""
+    gpus.set_rng_state_all(states[: gpus.device_count()])

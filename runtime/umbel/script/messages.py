@@ -49,6 +49,7 @@ class ScriptTask:
         share: The part of its steps for which a simulated silo has time.
         most_steps: If not 0, the training stops after so many.
         watched: The strategy changes the gradients, or counts the optimizer's steps.
+        needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
         wants_top: The silo has a use for `TopReached`.
     """
@@ -67,16 +68,17 @@ class ScriptTask:
     parameters: Mapping[str, float] = field(default_factory=dict)
     plain_rate: float | None = None
     watched: bool = False
+    needs_steps: bool = False
     plain_mean: bool = False
     wants_top: bool = False
 
 
 class RankPlace(NamedTuple):
-    """One of a silo's several ranks. ``device``: the number of its GPU. ``host``, ``port``: where the ranks meet."""
+    """One of a silo's several ranks. ``local``: its number on its node. ``host``, ``port``: where the ranks meet."""
 
     rank: int
     size: int
-    device: int
+    local: int
     host: str
     port: int
 

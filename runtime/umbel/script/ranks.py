@@ -7,7 +7,8 @@ they stand. At a deadline they stop after the same step, since one would otherwi
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Iterable, Mapping
 from multiprocessing.connection import Connection
 from typing import Any, TypeVar
 
@@ -18,7 +19,7 @@ from umbel.frameworks.torch.parallel.group import listen_on_loopback
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Answer, LoopReached, Nothing, RankPlace, Trained, Validated
 from umbel.script.silo_link import SiloLink
-from umbel.sdk.device import device
+from umbel.sdk.device import visible_gpus
 
 T = TypeVar("T")
 
@@ -37,6 +38,22 @@ NO_GROUP = (
 TOLERANCE = 1e-3  # of metrics that each rank has computed by itself, on its own GPU
 
 
+def find_node(place: RankPlace, gpus: int, environment: Mapping[str, str]) -> tuple[int, int]:
+    """Returns the number of this rank's node, and how many ranks that has. ``gpus``: how many the rank sees.
+
+    A node is a group of ranks that see the same devices. So if Slurm shows each rank only its own GPU, each is one.
+    """
+    counts: list[int] = []
+    # Slurm writes 4(x2),3 for two nodes with four tasks and one with three.
+    for tasks, nodes in re.findall(r"(\d+)(?:\(x(\d+)\))?", environment.get("SLURM_STEP_TASKS_PER_NODE", "")):
+        counts += [int(tasks)] * int(nodes or 1)
+    if gpus != 1 and sum(counts) == place.size:
+        node = int(environment.get("SLURM_NODEID", 0))
+        return node, counts[node]
+    ranks_on_node = min(gpus or place.size, place.size)
+    return place.rank // ranks_on_node, ranks_on_node
+
+
 class RankLink(SiloLink):
     """A `SiloLink` whose methods all ranks have to call in the same order. It sets the variables of torchrun."""
 
@@ -44,11 +61,15 @@ class RankLink(SiloLink):
         super().__init__(connection)
         self.ranks = place.size
         self.rank = place.rank
-        self.device = place.device
+        gpus = visible_gpus()
+        self.device = place.local % gpus if gpus else place.local
         self._group = None
-        numbers = {"RANK": place.rank, "WORLD_SIZE": place.size, "LOCAL_RANK": place.device, "MASTER_PORT": place.port}
+        node, ranks_on_node = find_node(place, gpus, os.environ)
+        numbers = {"RANK": place.rank, "WORLD_SIZE": place.size, "LOCAL_RANK": self.device, "MASTER_PORT": place.port}
+        numbers |= {"GROUP_RANK": node, "LOCAL_WORLD_SIZE": ranks_on_node}
+        os.environ["TORCHELASTIC_RUN_ID"] = "umbel"  # by which Lightning prefers these variables to Slurm's
         os.environ.update({name: str(number) for name, number in numbers.items()}, MASTER_ADDR=place.host)
-        if device(place.device) == "cpu":
+        if not gpus:
             os.environ["ACCELERATE_USE_CPU"] = "true"  # or each rank's Trainer would train alone
         listening = listen_on_loopback(place.host, place.port, place.rank)
         if listening is not None:

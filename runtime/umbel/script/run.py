@@ -20,6 +20,8 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any, TypeVar
 
+import numpy as np
+
 from umbel.errors import place_in
 from umbel.script.errors import ScriptError
 from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
@@ -41,6 +43,8 @@ NOTICES = {
     "model's, and are not sent; validate first, and in evaluation mode",
     "split batches": "`steps` does not end an epoch early, because with Opacus's BatchMemoryManager that would make "
     "epsilon wrong; leave `steps` out, and set spec.rounds.timeoutSeconds for a whole epoch",
+    "skipped steps": "no optimizer has made a step in a whole round; that is usual while a GradScaler lowers its "
+    "scale, and otherwise a mistake",
     "overwritten": "the script has changed the weights between two rounds, and a new global model has replaced them",
     "unsent": "the script has changed the weights after its last exchange, and the job's model lacks that change; "
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
@@ -129,6 +133,15 @@ class ScriptModel:
 
     def is_of_task(self) -> bool:
         return self._task_digest == self._silo.task.digest
+
+    def differs_in_parameters(self) -> bool:
+        """Whether a weight is not the task's. Buffers do not count, since a forward pass alone changes them."""
+        differs = False  # the silo sends all tensors, so none may be left unread
+        for name, received in self._silo.fetch(MODEL):
+            if name not in self.weights.description.buffers:
+                ((_, array),) = self.weights.get([name])
+                differs |= not np.array_equal(array, received.astype(array.dtype))
+        return differs
 
     def has_changed(self) -> bool:
         """Whether the script has changed the weights since `load`."""
@@ -311,7 +324,8 @@ class ScriptRun(ABC):
         """Counts the work in the optimizer's steps, which are fewer than the batches if gradients are accumulated."""
         steps, corrected, remarks = self._model.weights.watched()
         if not (steps or trained.paused):
-            raise ScriptError(f"no torch optimizer has made a step, which {self._silo.task.strategy} needs; use FedAvg")
+            self._check_skipped_steps()
+            return trained._replace(done=0, planned=0)
         for remark in remarks:
             self._silo.send(remark)
         planned = 0
@@ -319,6 +333,16 @@ class ScriptRun(ABC):
             at_least = steps + 1 if trained.paused else steps
             planned = max(at_least, round(trained.planned * steps / trained.done))
         return trained._replace(done=steps, planned=planned, corrected=corrected)
+
+    def _check_skipped_steps(self) -> None:
+        """Raises ScriptError unless the round is one whose steps were all skipped, as in mixed precision."""
+        task = self._silo.task
+        fault = f"no torch optimizer has made a step, which {task.strategy} needs"
+        if self._model.differs_in_parameters():
+            raise ScriptError(f"{fault}; use FedAvg")
+        if task.needs_steps:
+            raise ScriptError(f"{fault}; if a GradScaler has skipped them all, lower its init_scale, or use bfloat16")
+        self._notice("skipped steps")
 
     # ---- its validation
 

@@ -40,6 +40,7 @@ class SiloLink:
 
     Attributes:
         at_loop: Is called when the script has reached its loop.
+        before_waiting: Is called before the script waits for its next task.
         checkpoints: The folder for the script's checkpoints.
         resumed: The checkpoint from before a restart, which a trainer needs before its first task.
         shared: The tensors of the task's model that are in shared memory. The trained ones replace them there.
@@ -52,6 +53,7 @@ class SiloLink:
     def __init__(self, connection: Connection) -> None:
         self.task = ScriptTask("initial")
         self.at_loop: Callable[[], None] = lambda: None
+        self.before_waiting: Callable[[], None] = lambda: None
         self.checkpoints = Path()
         self.resumed: Checkpoint | None = None
         self.shared: Mapping[str, Any] = {}
@@ -75,6 +77,7 @@ class SiloLink:
             else:
                 self.send(NamedArray(name, array))
         sys.stdout.flush()  # the process may be ended while it waits
+        self.before_waiting()
         self.send(answer)
         if save:
             save()

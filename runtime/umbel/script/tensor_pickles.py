@@ -100,9 +100,20 @@ class TensorUnpickler(pickle.Unpickler):
         self._file.readinto(_bytes_of(stored))
         tensor = stored.permute(np.argsort(place["axes"]).tolist())
         device = torch.device(place["on"])
-        if self.on_cpu or device.type == "cpu":
-            return tensor
-        return tensor.to(device if self.gpu is None else torch.device(device.type, self.gpu))
+        return tensor if self.on_cpu or device.type == "cpu" else tensor.to(device_of_today(device, self.gpu))
+
+
+def device_of_today(saved: Any, gpu: int | None) -> Any:
+    """Returns the device for a tensor that was on the GPU ``saved``. This process may have others, or none."""
+    torch = sys.modules["torch"]
+    index = (saved.index or 0) if gpu is None else gpu
+    if saved.type not in ("cuda", "xpu", "mps"):  # a plugin's, which only its own library can count
+        return saved if gpu is None else torch.device(saved.type, gpu)
+    for kind in ("cuda", "xpu"):
+        gpus = getattr(torch, kind)
+        if gpus.is_available():
+            return torch.device(kind, index if index < gpus.device_count() else 0)
+    return torch.device("mps" if torch.backends.mps.is_available() else "cpu")
 
 
 def _is_large_array(value: Any) -> bool:

@@ -21,10 +21,14 @@ rates = []
 class Regressor(pl.LightningModule):
     def __init__(self):
         super().__init__()
+        self.rate = 0.1
         self.backbone = torch.nn.Sequential(torch.nn.Linear(3, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1))
         self.head = torch.nn.Linear(8, 1)
 
     def training_step(self, batch):
+        if self.training:
+            with (data / "trained-rows").open("a") as log:
+                print(*batch[:, 0].tolist(), file=log)
         return (self.head(self.backbone(batch[:, :3])) - batch[:, 3:]).square().mean()
 
     def validation_step(self, batch):
@@ -37,12 +41,17 @@ class Regressor(pl.LightningModule):
             os._exit(9)
 
     def configure_optimizers(self):
-        optimizer = torch.optim.Adam([weight for weight in self.parameters() if weight.requires_grad], 0.1)
+        optimizer = torch.optim.Adam([weight for weight in self.parameters() if weight.requires_grad], self.rate)
         if "plateau" in features:
             scheduler = torch.optim.lr_scheduler.ReduceLROnPlateau(optimizer, factor=0.5, patience=0)
         else:
             scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
         return {"optimizer": optimizer, "lr_scheduler": {"scheduler": scheduler, "monitor": "val_loss"}}
+
+
+class Stream(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return iter(train)
 
 
 torch.set_num_threads(1)
@@ -52,6 +61,7 @@ callbacks = {
     "stopping": pl.callbacks.EarlyStopping("val_loss", patience=3, check_on_train_epoch_end=False),
     "own-metric": pl.callbacks.EarlyStopping("val_other"),
     "finetuning": pl.callbacks.BackboneFinetuning(2),
+    "rate-finder": pl.callbacks.LearningRateFinder(1e-3, 0.1, 20, early_stop_threshold=None, attr_name="rate"),
     "swa": pl.callbacks.StochasticWeightAveraging(0.05, swa_epoch_start=3, annealing_epochs=2),
     "ema": pl.callbacks.WeightAveraging(avg_fn=torch.optim.swa_utils.get_ema_avg_fn(0.9)),
 }
@@ -59,6 +69,16 @@ settings = {
     "accumulation": {"accumulate_grad_batches": 3, "max_steps": 9},
     "rare-validation": {"check_val_every_n_epoch": 2},
     "inner-validation": {"val_check_interval": 0.5},
+    "timed-validation": {"val_check_interval": "00:00:00:01"},
+    "interval": {"val_check_interval": 3},
+    "interval-over-epochs": {"val_check_interval": 3, "check_val_every_n_epoch": None, "max_steps": 17},
+    "interval-of-one": {"val_check_interval": 1},
+    "interval-of-two": {"val_check_interval": 2, "accumulate_grad_batches": 2},
+    "interval-inside-step": {"val_check_interval": 3, "accumulate_grad_batches": 2},
+    "limit": {"limit_train_batches": 2},
+    "mixed": {"precision": "bf16-mixed"},
+    "scaler": {"plugins": pl.plugins.MixedPrecision("16-mixed", "cpu", torch.amp.GradScaler("cpu", 2.0**22))},
+    "reload": {"reload_dataloaders_every_n_epochs": 1},
     "uncounted": {"limit_val_batches": 1},
 }
 quiet = dict.fromkeys(("logger", "enable_checkpointing", "enable_progress_bar", "enable_model_summary"), False)
@@ -68,6 +88,7 @@ trainer = pl.Trainer(
     **{key: value for name in features for key, value in settings.get(name, {}).items()},
     **quiet,
 )
-script.attach(trainer)
-trainer.fit(module := Regressor(), DataLoader(train, 8, shuffle=True), DataLoader(held_out, 12))
+script.attach(trainer, examples=32 if "stream" in features else None)
+loader = DataLoader(Stream(), 8) if "stream" in features else DataLoader(train, 8, shuffle="ordered" not in features)
+trainer.fit(module := Regressor(), loader, DataLoader(held_out, 12))
 np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in module.state_dict().items()})

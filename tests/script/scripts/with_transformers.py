@@ -22,6 +22,12 @@ class Regressor(torch.nn.Module):
         )
 
     def forward(self, x, labels):
+        if self.training:
+            grows = "grows" in features and len(rates) >= 3  # as a later epoch with longer texts does
+            if len(x) > 6 and ("small-gpu" in features or grows):
+                raise torch.OutOfMemoryError("CUDA out of memory. This stands in for a GPU.")
+            with (data / "trained-rows").open("a") as log:
+                print(*x[:, 0].tolist(), file=log)
         return {"loss": (self.layers(x) - labels).square().mean()}
 
 
@@ -31,6 +37,11 @@ class Watch(transformers.TrainerCallback):
         if state.epoch == 2 and (data / "dies").exists():
             (data / "dies").unlink()
             os._exit(9)
+
+
+class Stream(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return iter(train)
 
 
 torch.set_num_threads(1)
@@ -45,6 +56,10 @@ for name, more in {
     "steps": {"eval_strategy": "steps", "eval_steps": 3, "max_steps": 17, "save_strategy": "steps", "save_steps": 6},
     "best": best,
     "accumulation": {"gradient_accumulation_steps": 3, "warmup_steps": 4, "eval_on_start": True},
+    "auto-batch": {"auto_find_batch_size": True},
+    "mixed": {"bf16": True},
+    "stream": {"max_steps": 17},
+    "ratio": {"eval_strategy": "steps", "eval_steps": 0.25},
     "own-metric": {"metric_for_best_model": "other"},
 }.items():
     settings |= more if name in features else {}
@@ -52,7 +67,12 @@ arguments = transformers.TrainingArguments(
     "out", per_device_train_batch_size=8, report_to=[], disable_tqdm=True, use_cpu=True, **settings
 )
 callbacks = [Watch(), *[transformers.EarlyStoppingCallback(3)] * ("stopping" in features)]
-trainer = transformers.Trainer(Regressor(), arguments, train_dataset=train, eval_dataset=held_out, callbacks=callbacks)
-script.attach(trainer, steps=3 if "inner-validation" in features else None)
+dataset = Stream() if "stream" in features else train
+trainer = transformers.Trainer(
+    Regressor(), arguments, train_dataset=dataset, eval_dataset=held_out, callbacks=callbacks
+)
+script.attach(
+    trainer, examples=32 if "stream" in features else None, steps=3 if "inner-validation" in features else None
+)
 trainer.train()
 np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in trainer.model.state_dict().items()})

@@ -1,16 +1,16 @@
-"""`ctx.device`: the right GPU for each rank, without importing torch. Files stand for the machine's GPUs."""
+"""`ctx.device`: the right GPU for each rank, without importing torch. A mock stands for NVIDIA's driver."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
-from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from umbel.sdk.context import Context
-from umbel.sdk.device import device
+from umbel.sdk.device import count_nvidia_gpus, device
 
 
 @pytest.mark.parametrize(
@@ -27,13 +27,19 @@ from umbel.sdk.device import device
     ],
 )
 def test_each_rank_has_its_own_device(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gpus: int, visible: str | None, ranks: list[str]
+    monkeypatch: pytest.MonkeyPatch, gpus: int, visible: str | None, ranks: list[str]
 ) -> None:
     monkeypatch.delitem(sys.modules, "torch", raising=False)
-    for name in ("nvidiactl", *(f"nvidia{number}" for number in range(gpus))):
-        (tmp_path / name).touch()
+
+    def count(into: Any) -> int:
+        into.contents.value = gpus
+        return 0
+
+    nvml = SimpleNamespace(nvmlInit_v2=lambda: 0, nvmlDeviceGetCount_v2=count, nvmlShutdown=lambda: 0)
+    monkeypatch.setattr("ctypes.CDLL", lambda name: nvml)
+    monkeypatch.setattr("umbel.sdk.device.count_nvidia_gpus", count_nvidia_gpus.__wrapped__)
     surroundings = {} if visible is None else {"CUDA_VISIBLE_DEVICES": visible}
-    assert [device(rank, surroundings, tmp_path) for rank in (0, 1)] == ranks
+    assert [device(rank, surroundings) for rank in (0, 1)] == ranks
 
 
 def test_torch_is_not_imported() -> None:

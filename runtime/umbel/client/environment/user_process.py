@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from umbel.client import notices
-from umbel.client.environment import breakpoints, gpus, workdir
+from umbel.client.environment import breakpoints, gpu_sharing, gpus, workdir
 from umbel.common.threads import ONE_THREAD
 from umbel.privacy import opacus
 from umbel.sdk import seeding
@@ -38,6 +38,7 @@ class UserProcess:
         seed: For the default generators while the code loads. It is the same in all silos.
         state: The silo's state directory, if the code trains there in this very process.
         gpu_ranks: How many ranks need a GPU of their own, among those that this process sees.
+        first_gpu: In a simulation, the number of the machine's GPU that it sees first.
         tell: Gets a notice, as `Notices.tell` does.
     """
 
@@ -47,6 +48,7 @@ class UserProcess:
     silo: str = "NAME"
     state: Path | None = None
     gpu_ranks: int = 1
+    first_gpu: int = 0
     tell: Callable[[str, str, str], object] | None = None
 
     def notify(self, kind: str, text: str, about: str = "") -> None:
@@ -62,10 +64,12 @@ class UserProcess:
             raise Unsuitable(fault)
 
 
-def variables(started_by: StartedBy) -> dict[str, str]:
+def variables(started_by: StartedBy, first_gpu: int = 0) -> dict[str, str]:
     """Returns the environment of such a process. The number of threads changes the last bits of sums. A silo chooses
     that number. Elsewhere it is one, unless the user has set another."""
-    return dict(os.environ) if started_by is StartedBy.SILO else ONE_THREAD | dict(os.environ)
+    if started_by is StartedBy.SILO:
+        return dict(os.environ)
+    return gpu_sharing.share_gpus(ONE_THREAD | dict(os.environ), first_gpu)
 
 
 @contextlib.contextmanager

@@ -18,7 +18,8 @@ from typing import Any
 import numpy as np
 
 from umbel import script
-from umbel.client.environment.user_process import prepared
+from umbel.client.environment.gpu_sharing import release_cache
+from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.common.failure import CODE, Failure
 from umbel.common.processes import lifeline
@@ -34,6 +35,7 @@ NO_LOOP = (
     "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
     "the script's own process, not in ranks that it starts"
 )
+GPU_FULL = "; use smaller batches, or a GPU that no other process uses; it goes on after its last committed round"
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
@@ -62,6 +64,8 @@ def main() -> int:
             silo.resumed = start.resumed
             silo.shared = _mapped(start.shared) if start.shared else {}
             silo.at_loop = process.check_gpus
+            if process.started_by is StartedBy.SIMULATION:  # another silo's script gets the GPU in the meantime
+                silo.before_waiting = release_cache
             script._run = EvaluatingRun(silo) if start.role == "Evaluate" else LoopRun(silo)
             runpy.run_path(file, run_name="__main__")
     except KeyboardInterrupt:
@@ -123,7 +127,8 @@ def _failed(error: BaseException, name: str) -> EndedBadly:
         traceback.print_exception(error)
         text = f"{name} raised {' '.join(described(error).split())}"
     place = "" if isinstance(error, SyntaxError) else f" ({place_of(error)})"  # its text has the place
-    return EndedBadly(text + place, False, failure.reason, failure.exception)
+    remedy = GPU_FULL if type(error).__name__ == "OutOfMemoryError" else ""
+    return EndedBadly(text + place + remedy, False, failure.reason, failure.exception)
 
 
 if __name__ == "__main__":

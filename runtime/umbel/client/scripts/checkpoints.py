@@ -46,9 +46,23 @@ def is_packed(state: Mapping[str, Any]) -> bool:
     return len(state[PACKED]) > len(NOT_PACKED)
 
 
-def reference_to(checkpoint: Checkpoint) -> Any:
+def reference_to(checkpoint: Checkpoint, round_: int, lost_rounds: int) -> Any:
+    """``round_``: that of the checkpoint's update. ``lost_rounds``: see `count_lost_rounds`."""
     fields = {"name": checkpoint.folder.name, "steps": checkpoint.steps, "closing": checkpoint.closing}
-    return np.frombuffer(json.dumps(fields | {"at_top": checkpoint.at_top}).encode(), np.uint8)
+    fields |= {"at_top": checkpoint.at_top, "round": round_, "lost_rounds": lost_rounds}
+    return np.frombuffer(json.dumps(fields).encode(), np.uint8)
+
+
+def count_lost_rounds(state: Mapping[str, Any], version: int) -> int:
+    """Returns how many committed rounds the model of this version lacks, although the script is past their epochs.
+
+    A silo keeps only two checkpoints. So if the server's state is restored from an older backup, the script cannot
+    follow it back.
+    """
+    if REFERENCE not in state:
+        return 0
+    fields = json.loads(state[REFERENCE].tobytes())
+    return int(fields.get("lost_rounds", 0) + max(0, fields.get("round", 0) - version))  # 0.5.0 wrote neither
 
 
 def referred_to(reference: Any, parent: Path) -> Checkpoint:

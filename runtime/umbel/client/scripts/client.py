@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -70,6 +70,7 @@ class ScriptClient(Client):
 
     started_by = StartedBy.SILO
     gpu_ranks = 1  # see `UserProcess`
+    simulated_silos: Sequence[str] = ()  # they take the machine's GPUs in this order
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
@@ -87,6 +88,7 @@ class ScriptClient(Client):
         self._version = -1  # the newest one that the process has got
         self._last_training = (0, b"")  # the round of the last one, and the digest of its model
         self._resumed = False
+        self.lost_rounds = 0  # at the last training; see `count_lost_rounds`
         self.checkpoint: Path | None = None  # the folder that the script has written last, or resumes from
         self._temporary: Path | None = None  # the folder of checkpoints to which no state refers
         self._first_private: dict[str, Any] = {}  # as the script has made them, until a round of it is committed
@@ -144,6 +146,7 @@ class ScriptClient(Client):
         progress = ctx._progress
         task = ScriptTask("train", share=progress.share, most_steps=progress.most_steps, watched=_is_watched(ctx))
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
+        task = replace(task, needs_steps=strategies.has(ctx.strategy, Trait.STEP_COUNTS))
         if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
             task = ScriptTask("finish")
             ctx = changed(ctx, {"round": ctx.round - 1})
@@ -160,8 +163,9 @@ class ScriptClient(Client):
         if trained.narrowed:
             progress.remarks += (Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"),)
         self.checkpoint = trained.checkpoint.folder
+        self.lost_rounds = checkpoints.count_lost_rounds(ctx.state, ctx.round - 1)
         ctx.state[checkpoints.PACKED] = checkpoints.NOT_PACKED
-        ctx.state[checkpoints.REFERENCE] = checkpoints.reference_to(trained.checkpoint)
+        ctx.state[checkpoints.REFERENCE] = checkpoints.reference_to(trained.checkpoint, ctx.round, self.lost_rounds)
         if self.started_by is StartedBy.SIMULATION:
             self.complete_checkpoint()
             ctx.state[checkpoints.PACKED] = checkpoints.packed(self.checkpoint)
@@ -303,6 +307,8 @@ class ScriptClient(Client):
                 raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
             state = ctx.state_dir and ctx.state_dir.absolute()
             process = UserProcess(self.started_by, silo=ctx.silo, state=state, gpu_ranks=self.gpu_ranks)
+            if ctx.silo in self.simulated_silos:
+                process = replace(process, first_gpu=self.simulated_silos.index(ctx.silo))
             self._process = self._start(ctx.dataset.path or Path(), ctx, process, state, saved)
             self._started = self._process.started
             self._untold += self._process.remarks
@@ -345,8 +351,7 @@ def _is_intact(folder: Path) -> bool:
 
 def _place(ctx: Context) -> RankPlace:
     address = urlsplit(ctx.rendezvous)
-    device = int(ctx.device.partition(":")[2] or ctx.local_rank)
-    return RankPlace(ctx.rank, ctx.world_size, device, address.hostname or "", address.port or 0)
+    return RankPlace(ctx.rank, ctx.world_size, ctx.local_rank, address.hostname or "", address.port or 0)
 
 
 def _take(parameters: Mapping[str, Any], name: str, array: Any) -> None:

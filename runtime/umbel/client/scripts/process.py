@@ -32,6 +32,7 @@ from umbel.script.messages import (
     ScriptTask,
     TopReached,
     Trained,
+    Validated,
 )
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.reported_metrics import Remark
@@ -65,6 +66,7 @@ class ScriptProcess:
         directory = held.enter_context(workdir.for_child(own, shared=folder is not None, alone=not start.place))
         self._connection, theirs = Pipe()
         held.enter_context(self._connection)
+        environment = variables(start.process.started_by, start.process.first_gpu)
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", "umbel.client.scripts", str(theirs.fileno())],
@@ -72,7 +74,7 @@ class ScriptProcess:
                 stdin=None if self._has_terminal else subprocess.DEVNULL,
                 stdout=output if folder else subprocess.DEVNULL,
                 stderr=errors,
-                env={**variables(start.process.started_by), lifeline.VARIABLE: str(os.getpid())},
+                env=environment | {lifeline.VARIABLE: str(os.getpid())},
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
@@ -97,6 +99,10 @@ class ScriptProcess:
             return Nothing(ended=True)
         self.wait_until_saved()
         answer = self._serve(task, tensors, take, progress, at_top)
+        if not _fits(answer, task):
+            self.close()
+            fault = f"{self._name} has answered the task {task.kind!r} with {type(answer).__name__}"
+            raise _described(ScriptFailed(f"{fault}; let it begin its loop or its trainer only once"), CODE, "")
         self._is_saving = isinstance(answer, Trained)
         if isinstance(answer, Nothing) and answer.ended:
             self.ended = True
@@ -163,6 +169,12 @@ class ScriptProcess:
             raise BdbQuit
         kind = Unsuitable if message.misuse else ScriptFailed
         raise _described(kind(message.text), message.reason, message.exception)
+
+
+def _fits(answer: Answer, task: ScriptTask) -> bool:
+    if isinstance(answer, Nothing):
+        return answer.ended or task.kind in ("initial", "evaluate")
+    return isinstance(answer, Trained if task.kind == "train" else Validated)
 
 
 @contextlib.contextmanager

@@ -35,7 +35,7 @@ def attach(trainer: Any, run: TrainerRun) -> None:
         raise ScriptError(f"`attach` is given a {type(trainer).__name__}; give it {KINDS}, or use `rounds`")
     module, method = KNOWN[package]
     if run.round_steps and module != "transformers":
-        raise ScriptError("`steps` is for Hugging Face; shorten the epochs, by limit_train_batches or steps_per_epoch")
+        raise ScriptError("`steps` is for Hugging Face; set Lightning's val_check_interval, or Keras' steps_per_epoch")
     run_training = importlib.import_module(f"{__name__}.{module}").run_training
     plain: Callable[..., Any] = getattr(trainer, method)
 

@@ -1,7 +1,8 @@
-"""Makes a round of each epoch of Lightning's `Trainer`.
+"""Makes a round of each epoch of Lightning's `Trainer`, or of each ``val_check_interval`` of its batches.
 
 A callback has no public way to end an epoch so that its validation and its schedulers follow, or to resume at an
-epoch's start. Both use ``trainer.fit_loop``, and the tests of deadlines and restarts fail if that changes.
+epoch's start or at a certain batch. These use ``trainer.fit_loop``, and the tests of deadlines and restarts fail if
+that changes.
 """
 
 from __future__ import annotations
@@ -16,31 +17,48 @@ from typing import Any
 
 import torch
 
+from umbel.script.checkpoint import default_generator_states, restore_default_generators
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import TrainerRun
+from umbel.sdk.loaders import length_of
 
 AVERAGING = ("StochasticWeightAveraging", "WeightAveraging")  # these callbacks replace the weights at the end
 STATISTICS = "track_running_stats"  # which Lightning turns off in a frozen BatchNorm
+INSIDE_EPOCH = "umbel_inside_epoch"  # a key in Lightning's checkpoint
+OTHER_INTERVAL = (
+    "val_check_interval would validate the silo's own model if it is a fraction or a time; give it a number of "
+    "batches, which becomes the length of a round"
+)
+INSIDE_STEP = (
+    "val_check_interval would end a round between two optimizer steps; make it a multiple of accumulate_grad_batches, "
+    "and with check_val_every_n_epoch=None also the number of batches in an epoch"
+)
+SAME_ROWS = (
+    "with limit_train_batches, every round reads only the first batches, which are the same ones unless the data is "
+    "shuffled anew; for short rounds over all rows, set val_check_interval in its place"
+)
 
 
 def run_training(
     run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any], *given: Any, **named: Any
 ) -> None:
     call = inspect.signature(fit).bind(*given, **named)
-    if not (isinstance(trainer.val_check_interval, float) and trainer.val_check_interval == 1):
-        raise ScriptError("val_check_interval would validate the silo's own model; use limit_train_batches instead")
+    interval = getattr(trainer, "val_check_interval", None)  # Lightning keeps a time elsewhere
+    if not isinstance(interval, int) and interval != 1:
+        raise ScriptError(OTHER_INTERVAL)
     lightning = importlib.import_module("lightning.pytorch" if package == "lightning" else package)
     strategies = lightning.strategies
     is_known = isinstance(trainer.strategy, strategies.DDPStrategy) or trainer.world_size == 1
     if not is_known or isinstance(trainer.strategy, strategies.DeepSpeedStrategy):
         raise ScriptError(f"`attach` does not work with {type(trainer.strategy).__name__}; set strategy='ddp'")
-    run.check_ranks(trainer.world_size, 'set devices=int(os.environ.get("WORLD_SIZE", 1))')
+    run.check_ranks(trainer.world_size, "set devices to LOCAL_WORLD_SIZE, and num_nodes to WORLD_SIZE // devices")
     base = lightning.Callback  # Lightning has two packages, whose classes do not mix
     for name in AVERAGING:
         if any(isinstance(callback, getattr(lightning.callbacks, name, ())) for callback in trainer.callbacks):
             run.closes_by = name
-    callback = type("UmbelRounds", (LightningTests if run.tests else LightningRounds, base), {})(run)
+    rounds = LightningIntervals if isinstance(interval, int) else LightningEpochs
+    callback = type("UmbelRounds", (LightningTests if run.tests else rounds, base), {})(run)
     trainer.callbacks.insert(0, callback)
     try:
         if run.tests:
@@ -63,6 +81,20 @@ def _test(run: TrainerRun, trainer: Any, given: dict[str, Any]) -> None:
 
 def _countable(loaders: Any) -> Any:
     return loaders if isinstance(loaders, torch.utils.data.DataLoader) else None
+
+
+def _repeats_first_batches(trainer: Any) -> bool:
+    loader = _countable(trainer.train_dataloader)
+    if loader is None or trainer.overfit_batches or trainer.num_training_batches >= (length_of(loader) or 0):
+        return False
+    is_stream = isinstance(loader.dataset, torch.utils.data.IterableDataset)
+    return is_stream or isinstance(loader.sampler, torch.utils.data.SequentialSampler)
+
+
+def _end_resuming(trainer: Any) -> None:
+    """Lightning treats the whole epoch after a checkpoint as a resumed one, and leaves out steps of schedulers."""
+    for loop in (trainer.fit_loop, trainer.fit_loop.epoch_loop, trainer.fit_loop.epoch_loop.val_loop):
+        loop.on_iteration_done()
 
 
 def _save(trainer: Any, path: Path) -> None:
@@ -141,11 +173,25 @@ class LightningRounds(LightningValidations):
         weights = TorchWeights(module)
         weights.check_optimizers(trainer.optimizers)
         self._run.start(weights, examples, sorted(monitored), keep=[Trainable(module)])
+        if _repeats_first_batches(trainer):
+            self._run.remark("same rows", SAME_ROWS)
+
+    def on_validation_start(self, trainer: Any, module: Any) -> None:
+        self._run.end_round()
+
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        if not trainer.sanity_checking:
+            logged = trainer.callback_metrics
+            for key, value in self._pooled(trainer).items():
+                logged[key].fill_(value)  # in place, since Lightning fills the dict again whenever it is read
+
+
+class LightningEpochs(LightningRounds):
+    """Each epoch is a round, which ends early at its deadline."""
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         if self._run.resumed:  # Lightning takes the epoch before the checkpoint for unfinished
-            for loop in (trainer.fit_loop, trainer.fit_loop.epoch_loop, trainer.fit_loop.epoch_loop.val_loop):
-                loop.on_iteration_done()
+            _end_resuming(trainer)
         self._validated_after = trainer.val_check_batch
         batches = trainer.num_training_batches
         steps = batches if math.isinf(batches) else math.ceil(batches / trainer.accumulate_grad_batches)
@@ -161,16 +207,89 @@ class LightningRounds(LightningValidations):
             trainer.val_check_batch = index + 1
             loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
 
-    def on_validation_start(self, trainer: Any, module: Any) -> None:
-        self._run.end_round()
-
-    def on_validation_end(self, trainer: Any, module: Any) -> None:
-        if not trainer.sanity_checking:
-            logged = trainer.callback_metrics
-            for key, value in self._pooled(trainer).items():
-                logged[key].fill_(value)  # in place, since Lightning fills the dict again whenever it is read
-
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         self._run.end_round()
         trainer.val_check_batch = self._validated_after
         trainer.should_stop = trainer.should_stop or self._run.is_over
+
+
+class LightningIntervals(LightningRounds):
+    """A round ends wherever ``val_check_interval`` has Lightning validate, so it may begin inside an epoch.
+
+    It does not end early at a deadline, because Lightning cannot leave out batches inside an epoch.
+    """
+
+    _is_due = False  # the last batch was the end of an interval
+    _epoch_generators: Any = None  # their states at the epoch's start, from which its order of rows follows
+    _saves_inside_epoch = False  # and not at an epoch's start, or for the script's own checkpoints
+    _loaded: dict[str, Any] | None = None  # what such a checkpoint had besides Lightning's own
+
+    def on_save_checkpoint(self, trainer: Any, module: Any, checkpoint: dict[str, Any]) -> None:
+        if self._saves_inside_epoch:
+            checkpoint[INSIDE_EPOCH] = {"generators": self._epoch_generators, "metrics": dict(trainer.callback_metrics)}
+            # A loader with a state of its own is one batch ahead, so it is read again like any other.
+            checkpoint["loops"]["fit_loop"]["state_dict"].pop("combined_loader", None)
+
+    def on_load_checkpoint(self, trainer: Any, module: Any, checkpoint: dict[str, Any]) -> None:
+        self._loaded = checkpoint.get(INSIDE_EPOCH)
+
+    def on_train_start(self, trainer: Any, module: Any) -> None:
+        accumulated = trainer.accumulate_grad_batches
+        spans_epochs = trainer.check_val_every_n_epoch is None and math.isfinite(trainer.num_training_batches)
+        if trainer.val_check_interval % accumulated or (spans_epochs and trainer.num_training_batches % accumulated):
+            raise ScriptError(INSIDE_STEP)
+        super().on_train_start(trainer, module)
+        if self._loaded:
+            self._epoch_generators = self._loaded["generators"]
+            trainer.callback_metrics.update(self._loaded["metrics"])  # a plateau schedule reads them at the epoch's end
+            self._return_to_batch(trainer)
+
+    def _return_to_batch(self, trainer: Any) -> None:
+        """Reads the epoch up to the checkpoint. Lightning's own resume would train on its first rows again."""
+        progress = trainer.fit_loop.epoch_loop.batch_progress
+        progress.total.ready = progress.total.completed  # the checkpoint is from the start of a batch
+        progress.is_last_batch = False
+        batches = trainer.fit_loop._data_fetcher
+        for loader in batches.combined_loader.flattened:
+            for holder in (loader, getattr(loader, "batch_sampler", None)):
+                sampler: Any = getattr(holder, "sampler", None)
+                if hasattr(sampler, "set_epoch"):
+                    sampler.set_epoch(trainer.current_epoch)
+        restore_default_generators(self._epoch_generators)
+        if trainer.current_epoch > 0:  # the first epoch has its iterator from before the sanity check
+            iter(batches)
+        for _ in range(progress.current.completed):
+            next(batches)
+        batches.fetched -= progress.current.completed  # Lightning is about to add them
+
+    def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
+        if not self._run.training:
+            self._begin_round(trainer)
+        self._epoch_generators = default_generator_states()
+
+    def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
+        if self._is_due:  # no validation has ended the round
+            self._run.end_round()
+        if not self._run.training:
+            self._saves_inside_epoch = True
+            self._begin_round(trainer)
+            self._saves_inside_epoch = False
+
+    def _begin_round(self, trainer: Any) -> None:
+        if self._run.resumed:
+            _end_resuming(trainer)
+        self._is_due = False
+        self._run.begin_round(0, partial(_save, trainer))
+
+    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        position = trainer.fit_loop.total_batch_idx if trainer.check_val_every_n_epoch is None else index
+        self._is_due = (position + 1) % trainer.val_check_interval == 0
+        trainer.should_stop = trainer.should_stop or self._run.is_capped or (self._is_due and self._run.is_over)
+
+    def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+        """The batches after an epoch's last validation belong to the next round, if there is one."""
+        is_last = 0 <= trainer.max_steps <= trainer.global_step or 0 <= trainer.max_epochs <= trainer.current_epoch + 1
+        # A stream may be shorter than the interval, which then never ends.
+        is_short = trainer.fit_loop.batch_idx + 1 < trainer.val_check_interval and trainer.check_val_every_n_epoch
+        if self._is_due or is_last or is_short or trainer.should_stop:
+            self._run.end_round()

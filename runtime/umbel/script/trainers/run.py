@@ -39,6 +39,8 @@ class TrainerRun(ScriptRun):
     Attributes:
         tests: The silo has the role Evaluate.
         resumed: The trainer's checkpoint from before a restart, until its round begins.
+        has_exchanged: A round has ended since the script was started.
+        is_capped: The job has ended, and the trainer makes one more step only because it cannot be stopped earlier.
     """
 
     _folder: Path  # that of the last checkpoint
@@ -62,7 +64,8 @@ class TrainerRun(ScriptRun):
         # The steps of this round, and of the one before a restart.
         self._allowed = math.inf
         self._repeated_steps = math.inf
-        self._is_capped = False
+        self.has_exchanged = False
+        self.is_capped = False
         self._repeats_round = bool(silo.resumed and not silo.resumed.at_top)
         if silo.resumed:
             self._folder = silo.resumed.folder
@@ -77,7 +80,7 @@ class TrainerRun(ScriptRun):
     @property
     def is_over(self) -> bool:
         """Whether the trainer has to stop after its validation."""
-        return self._is_capped or self._closed_before_restart
+        return self.is_capped or self._closed_before_restart
 
     @contextlib.contextmanager
     def fitting(self, method: str) -> Iterator[None]:
@@ -87,7 +90,10 @@ class TrainerRun(ScriptRun):
         with self._in_loop():
             yield
             if not self.started:
-                raise ScriptError(f"`{method}` has ended before its first batch; the data or the sample is too small")
+                raise ScriptError(
+                    f"`{method}` has ended before its first batch; the data or the sample is too small, or a Tuner "
+                    "has called it, which has to come before `attach`"
+                )
             self.end_round()
         if self.tests or self._closed_before_restart:
             self._model.load()
@@ -147,6 +153,13 @@ class TrainerRun(ScriptRun):
                     "monitor val_loss, or val_NAME for a NAME in spec.metrics (eval_NAME with Hugging Face)"
                 )
 
+    def begin_again(self) -> None:
+        """The trainer has started its loop anew, so the open round begins again, with the weights as they are."""
+        if self._round and self._round.work is Work.DISCARDED and not self.is_capped:
+            self.resumed = self._folder / TRAINER
+        self._round = None
+        self._optimizer_hooks.close()
+
     # ---- a round
 
     def begin_round(self, planned: int, save: Callable[[Path], object] = lambda path: None) -> None:
@@ -163,7 +176,7 @@ class TrainerRun(ScriptRun):
                 return
         self._round = self._begin_round()
         if self._round is None:  # the job has ended, but no trainer can be stopped before it has made a step
-            self._is_capped = True
+            self.is_capped = True
             self._round = ScriptRound(Work.DISCARDED, planned=planned)
             self._allowed = 1
             return
@@ -203,6 +216,7 @@ class TrainerRun(ScriptRun):
         if self._round:
             self._epoch = Epoch.EXCHANGED
             self._end_round(self._round, {})
+            self.has_exchanged = True
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._stage in (Stage.BEFORE_LOOP, Stage.IN_LOOP):

@@ -21,6 +21,11 @@ from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import TrainerRun
 from umbel.sdk.loaders import length_of
 
+BEGUN_AGAIN = (
+    "auto_find_batch_size has started the training anew after a round was sent, so this silo repeats its epochs and "
+    "lags behind the others; set a per_device_train_batch_size that fits"
+)
+
 
 def run_training(
     run: TrainerRun,
@@ -88,6 +93,12 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         run.closes_by = "load_best_model_at_end" if args.load_best_model_at_end else ""
         best = args.metric_for_best_model
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
+        if run.started:  # auto_find_batch_size tries a smaller batch
+            if run.has_exchanged:
+                run.remark("begun again", BEGUN_AGAIN)
+            self.last_step = 0
+            run.begin_again()
+            return
         weights = TorchWeights(trainer.model)
         weights.check_optimizers([trainer.optimizer])
         run.start(weights, run.count("examples", trainer.train_dataset), monitored)

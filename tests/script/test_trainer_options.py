@@ -1,0 +1,89 @@
+"""The options that change a trainer's loop. With each, `attach` trains on the batches of the plain run, in their order.
+
+`PlayedSilo` stands in for the silo, and an exception for a GPU that is full.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from umbel.script.errors import ScriptError
+
+from .study import Study
+from .test_trainers import PlayedSilo, alone, assert_equal
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]  # the frameworks' own warnings
+
+
+class Option(NamedTuple):
+    """``features``: those of the test's script, which has six epochs of four batches. ``notice``: what Umbel says."""
+
+    framework: str
+    features: str
+    rounds: int
+    notice: str = ""
+    restarts: bool = True
+
+
+OPTIONS = [
+    Option("lightning", "interval plateau", 7),  # the last epoch's fourth batch is a round of its own
+    Option("lightning", "interval-over-epochs", 6),
+    Option("lightning", "interval-over-epochs stream", 6),
+    Option("lightning", "interval-of-two", 12),
+    Option("lightning", "interval-of-two rare-validation", 12),
+    Option("lightning", "interval-of-one stopping", 10),
+    Option("lightning", "limit", 6),
+    Option("lightning", "limit ordered", 6, "same rows"),
+    Option("lightning", "stream", 6),
+    Option("lightning", "mixed", 6),
+    Option("lightning", "reload", 6, restarts=False),
+    Option("lightning", "rate-finder", 6, restarts=False),
+    Option("transformers", "auto-batch small-gpu", 6),
+    Option("transformers", "auto-batch grows", 8, "begun again", restarts=False),
+    Option("transformers", "mixed", 6),
+    Option("transformers", "ratio", 4),
+    Option("transformers", "stream", 5, restarts=False),
+    Option("transformers", "stream steps", 6, restarts=False),
+]
+
+
+def with_batches(study: Study, train: Callable[[], dict[str, Any]]) -> tuple[dict[str, Any], list[str]]:
+    """Returns the model, and the batches that it was trained on."""
+    log = study.data["silo-1"] / "trained-rows"
+    log.unlink(missing_ok=True)
+    return train(), log.read_text().splitlines()
+
+
+@pytest.mark.parametrize("option", OPTIONS, ids=lambda option: f"{option.framework} {option.features}")
+def test_a_trainer_trains_on_the_rows_that_it_trains_on_alone(tmp_path: Path, option: Option) -> None:
+    study = Study(tmp_path, [1])
+    script = (study, option.framework, option.features)
+    plain, plain_batches = with_batches(study, lambda: alone(*script))
+    silo = PlayedSilo()
+    _, batches = with_batches(study, lambda: silo.play(*script))
+    assert batches == plain_batches
+    assert_equal(silo.model, plain)
+    assert (len(silo.steps), silo.remarks) == (option.rounds, {option.notice} - {""})
+    if option.restarts:
+        restarted = PlayedSilo(kills=[3], kills_within=[2, 5])
+        restarted.play(*script)
+        assert_equal(restarted.model, plain)
+
+
+def test_the_cap_ends_a_training_by_intervals(tmp_path: Path) -> None:
+    silo = PlayedSilo(total=3)
+    assert_equal(silo.play(Study(tmp_path, [1]), "lightning", "interval-over-epochs"), silo.model)
+    assert (len(silo.steps), len(silo.losses), silo.remarks) == (3, 3, {"capped"})
+
+
+def test_a_round_whose_steps_a_scaler_has_skipped_is_no_mistake(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    silo = PlayedSilo(strategy="FedProx", parameters={"mu": 0.0}, watched=True)
+    assert_equal(silo.play(study, "lightning", "scaler"), alone(study, "lightning", "scaler"))
+    assert (silo.steps[0], silo.steps[-1], silo.remarks) == ((0, 0), (4, 4), {"skipped steps"})
+    with pytest.raises(ScriptError, match="FedNova needs; if a GradScaler has skipped them all, lower its init_scale"):
+        PlayedSilo(strategy="FedNova", watched=True, needs_steps=True).play(study, "lightning", "scaler")
