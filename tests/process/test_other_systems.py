@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 # Python runs this at the start of every process. `sys.platform` differs only for Umbel's modules, since the standard
 # library and compiled packages would look for files of the other system.
 AS_ON_MACOS = """
-import os, resource, select, signal, socket, sys
+import os, resource, select, signal, socket, subprocess, sys
 
 socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
 LINUX_ONLY = {
@@ -33,6 +33,15 @@ for module, names in LINUX_ONLY.items():
         if name in getattr(module, "__all__", ()):
             module.__all__.remove(name)
 sys.modules.pop("selectors")  # it has chosen epoll
+subprocess._USE_VFORK = False  # so the fork handlers of libraries run
+os.environ["GRPC_POLL_STRATEGY"] = "poll"
+
+def truncate_once(descriptor, size, truncate=os.ftruncate):
+    if os.readlink(f"/proc/self/fd/{descriptor}").startswith("/dev/shm/") and os.fstat(descriptor).st_size:
+        raise OSError(22, "shared memory gets its size only once")
+    truncate(descriptor, size)
+
+os.ftruncate = truncate_once
 
 
 class System(type(sys)):
@@ -92,6 +101,19 @@ def test_every_module_is_imported_without_the_names_of_linux() -> None:
 def test_a_job_runs_without_the_names_of_linux(run: Run) -> None:
     run.start(manifest(rounds={"total": 1}, server={"transports": ["http", "grpc"]})).complete()
     assert run.committed() == [1]
+
+
+@pytest.mark.usefixtures("as_on_macos")
+def test_a_preflight_starts_its_processes_without_the_fork_handlers_of_grpc(run: Run) -> None:
+    run.start(manifest(rounds={"total": 1}, preflight=True)).complete()
+    assert "_posix.cc" not in run.client_log("silo-1")
+
+
+@pytest.mark.usefixtures("as_on_macos")
+def test_shared_memory_can_grow() -> None:
+    code = "from umbel.client.usercode.memory import *\n"
+    code += "d = create('x'); grow(d, 8); grow(d, 2**20); view(d, 2**20)[:] = 1"
+    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 def test_on_windows_one_line_says_to_use_wsl() -> None:

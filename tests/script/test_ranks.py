@@ -101,6 +101,31 @@ def group() -> Iterator[None]:
     torch.distributed.destroy_process_group()
 
 
+@pytest.mark.filterwarnings("ignore")  # Lightning's own
+@pytest.mark.parametrize(
+    ("gpus", "tasks_per_node", "local", "devices", "local_rank"),
+    [(0, "", 3, 4, 3), (4, "", 3, 4, 3), (0, "2(x2)", 1, 2, 1), (1, "2(x2)", 1, 1, 0), (2, "2(x2)", 1, 2, 1)],
+    ids=["pod", "pod with GPUs", "Slurm", "Slurm with a GPU for each task", "Slurm without gpu-bind"],
+)
+def test_the_manuals_recipe_gives_lightning_the_last_of_four_ranks(
+    gpus: int, tasks_per_node: str, local: int, devices: int, local_rank: int
+) -> None:
+    """A number stands in for the GPUs, and variables for `srun`."""
+    import lightning
+
+    from umbel.script import ranks
+
+    slurm = {"SLURM_NTASKS": "4", "SLURM_NODEID": "1", "SLURM_STEP_TASKS_PER_NODE": tasks_per_node}
+    ours, theirs = Pipe()
+    with ours, theirs, mock.patch.dict(os.environ, slurm if tasks_per_node else {}):
+        with mock.patch.object(ranks, "visible_gpus", return_value=gpus):
+            ranks.RankLink(theirs, RankPlace(3, 4, local, "127.0.0.1", 0))
+        assert int(os.environ["LOCAL_WORLD_SIZE"]) == devices
+        trainer = lightning.Trainer(accelerator="cpu", devices=devices, num_nodes=4 // devices, logger=False)
+        assert (trainer.world_size, trainer.global_rank, trainer.local_rank) == (4, 3, local_rank)
+        assert os.environ.get("SLURM_NTASKS", "4") == "4"
+
+
 def first_rank_says(*values: float) -> Any:
     return mock.patch("torch.distributed.all_gather", lambda rows, own, group: rows[0].copy_(own.new_tensor(values)))
 

@@ -90,6 +90,8 @@ def _finish(silo: RemoteSilo, code: int) -> int:
         click.echo("Complete. The report is on the run's machine.")
         if silo.model.exists():
             click.echo(f"model   {short(silo.model)}")
+        if silo.saved_files.exists():
+            click.echo(f"files   {short(silo.saved_files)}")
         return exit_codes.DONE
     if silo.outcome:
         click.echo("Failed. The run's machine says why.", err=True)

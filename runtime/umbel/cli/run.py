@@ -12,6 +12,7 @@ from rich.console import Console
 from umbel.cli import streams
 from umbel.cli.options import OUT, Manifest
 from umbel.cli.programs import print_result, table_options
+from umbel.client.environment import workdir
 from umbel.client.ranks.place import MAX_LOCAL_RANKS
 from umbel.common import exit_codes
 from umbel.errors import CliError
@@ -289,6 +290,10 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     personal = run.personal_best
     if personal:
         click.echo(f"        measured on each silo's own model, {short(personal)}")
+    saved = [folder for silo in job.spec.silos if (folder := run.silo_state(silo.name) / workdir.NAME).exists()]
+    if saved:
+        others = ", and likewise for the other silos" if len(saved) > 1 else ""
+        click.echo(f"files   {short(saved[0])} (what the code has saved{others})")
     click.echo(f"report  {short(run.report)}")
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import sys
 import termios
 from collections.abc import Iterator
@@ -48,5 +49,7 @@ def terminal_kept() -> Iterator[None]:
     try:
         yield
     finally:
-        with contextlib.suppress(termios.error):
-            termios.tcsetattr(sys.stdin.fileno(), termios.TCSADRAIN, settings)
+        with contextlib.suppress(OSError, termios.error):  # the terminal has closed
+            # In the background, the settings are the shell's, and setting them would stop this process by SIGTTOU.
+            if os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp():
+                termios.tcsetattr(sys.stdin.fileno(), termios.TCSADRAIN, settings)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from umbel.client.environment import workdir
+from umbel.client.environment.gpu_sharing import share_gpus
 from umbel.common.processes.spawn import Command, Spawned, spawn
 from umbel.runner import variables
 from umbel.runner.directory import RunDirectory
@@ -53,6 +54,11 @@ class CommandLines:
             *("--starting", str(run.starting), "--path", run.facts.source),
         ]
 
+    def first_gpu(self, name: str) -> int:
+        """Returns the number of the GPU that this process prefers. The local silos' ranks take them in turn."""
+        local = [silo for silo in self.clients if silo not in self.run.facts.remote]
+        return local.index(name) * self.run.facts.ranks if name in local else 0
+
     def silo(self, name: str, dataset: str, url: str) -> list[str]:
         directory = self.run.silo(name)
         facts = self.run.facts
@@ -74,12 +80,18 @@ class CommandLines:
         ]
 
 
-def environment() -> dict[str, str]:
-    """Returns the environment of the processes. They end together with this one."""
-    return {**variables.for_children(), workdir.SOURCE: os.getcwd()}
+def environment(first_gpu: int | None = 0) -> dict[str, str]:
+    """Returns the environment of the processes. They end together with this one.
+
+    ``first_gpu``: as for `share_gpus`; None for a silo that has this machine for itself.
+    """
+    inherited = variables.for_children(has_machine=first_gpu is None) | {workdir.SOURCE: os.getcwd()}
+    return inherited if first_gpu is None else share_gpus(inherited, first_gpu)
 
 
-async def start(arguments: Sequence[str], log: Path | None, debugging: bool, servers: ForkServers) -> Spawned:
+async def start(
+    arguments: Sequence[str], log: Path | None, debugging: bool, servers: ForkServers, first_gpu: int | None = 0
+) -> Spawned:
     """Start an `umbel` command that appends its output to ``log``.
 
     It has a process group of its own. Ctrl-C at the terminal reaches only the supervisor, which then ends all processes
@@ -87,13 +99,13 @@ async def start(arguments: Sequence[str], log: Path | None, debugging: bool, ser
     it. ``debugging``: another process has the terminal, and `breakpoint()` does nothing in this one.
     """
     if log is None:
-        return await spawn(Command(MODULE, arguments, environment()), None)
+        return await spawn(Command(MODULE, arguments, environment(first_gpu)), None)
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("ab") as output, open(os.devnull, "rb") as nothing:  # noqa: ASYNC230  # it never blocks
         command = Command(
             MODULE,
             arguments,
-            {**environment(), **({"PYTHONBREAKPOINT": "0"} if debugging else {})},
+            {**environment(first_gpu), **({"PYTHONBREAKPOINT": "0"} if debugging else {})},
             (nothing.fileno(), output.fileno(), output.fileno()),
             own_group=True,
             # The rule maxLoad tells the silo's own work from that of others by which processes descend from the client.

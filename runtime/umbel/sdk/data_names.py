@@ -73,7 +73,10 @@ class DataNames:
         """
         prepared = self.prepared if self.prepared_json else {}
         if not prepared.keys() >= {"means", "deviations"}:
-            raise UmbelError("scale: the job has no means and deviations; set spec.prepare.scaling: true")
+            raise UmbelError(
+                "scale: the job has no means and deviations; set spec.prepare.scaling: true, and for a script that "
+                'runs alone, give `script.data` prepared={"means": […], "deviations": […]}'
+            )
         if hasattr(table, "to_frame") and any(isinstance(name, str) for name in getattr(table, "index", ())):
             return np.asarray(self.scale(table.to_frame().T))[0]
         values = self.select_features(table) if is_frame(table) else table

@@ -56,7 +56,10 @@ if sys.argv[2] == "lightning":
     model = Module()
     model.layer = layer
     model.noisy = noisy
-    trainer = lightning.Trainer(max_epochs=4, devices=ranks, logger=False, enable_progress_bar=False)
+    devices = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
+    trainer = lightning.Trainer(
+        max_epochs=4, devices=devices, num_nodes=ranks // devices, logger=False, enable_progress_bar=False
+    )
     script.attach(trainer).fit(model, DataLoader(list(train) * repeats, batch_size), DataLoader(held_out, batch_size))
 else:
     import transformers

@@ -7,6 +7,7 @@ import ipaddress
 import os
 import shutil
 import socket
+import sys
 from collections.abc import Collection, Mapping
 from importlib import metadata
 from pathlib import Path
@@ -51,7 +52,8 @@ def _check_free(listen: str) -> None:
         socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
     except OSError as error:
         if error.errno == errno.EADDRNOTAVAIL:
-            remedy = f"use one that `hostname -I` prints, or 0.0.0.0:{port} for all"
+            command = "ipconfig getifaddr en0" if sys.platform == "darwin" else "hostname -I"
+            remedy = f"use one that `{command}` prints, or 0.0.0.0:{port} for all"
             raise CliError(f"--listen {listen}: is not an address of this machine; {remedy}") from None
         raise CliError(f"--listen {listen}: {os.strerror(error.errno or 0)}; choose another port") from None
 
@@ -164,6 +166,8 @@ class InvitingPresenter:
         self._terms = terms
         host, port = host_and_port("--listen", run.facts.listen)
         self._address = address.join(socket.gethostname() if host in ALL_ADDRESSES else host, port)
+        # The other machines may not know this one's name.
+        self._server_option = f" --server {address.join('ADDRESS', port)}" if host in ALL_ADDRESSES else ""
         self._scheme = scheme
         self._absent: list[str] | None = None
         self._failed: set[str] = set()
@@ -198,7 +202,9 @@ class InvitingPresenter:
         folder = quoted(Path(Path(self._run.facts.source).name))
         data = " --data PATH" if terms.takes_data else ""
         self.note(f"{terms.silo}: its machine needs the job's folder and the secret file {short(file)}. There, run:")
-        self.note(f"    umbel join {file.name} {folder}{data}")
+        self.note(f"    umbel join {file.name} {folder}{data}{self._server_option}")
+        if self._server_option:
+            self.note("    ADDRESS is this machine's, as that one reaches it")
 
     def _tell_failures(self, status: Status) -> None:
         failed = {row.name: row.exception or row.failure for row in status.silos if row.failure}

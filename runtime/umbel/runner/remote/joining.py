@@ -12,6 +12,7 @@ from pathlib import Path
 
 import yaml
 
+from umbel.client.environment import workdir
 from umbel.common import exit_codes, files
 from umbel.errors import CliError
 from umbel.runner import processes
@@ -49,6 +50,11 @@ class RemoteSilo:
     @property
     def model(self) -> Path:
         return self.path / "state" / "model.safetensors"
+
+    @property
+    def saved_files(self) -> Path:
+        """The folder with what the job's code has written. It does not exist if that is nothing."""
+        return self.path / "state" / workdir.NAME
 
     @property
     def _report(self) -> Path:
@@ -159,7 +165,7 @@ async def _keep_alive(arguments: list[str], note: Callable[[str], None]) -> int:
     stopped = asyncio.create_task(stopping.wait())
     restarts = Restarts(CLIENT_DONE)
     while not stopping.is_set():
-        process = await processes.start(arguments, None, False, ForkServers())
+        process = await processes.start(arguments, None, False, ForkServers(), first_gpu=None)
         restarts.started(loop.time())
         ended = asyncio.create_task(process.wait())
         await asyncio.wait([ended, stopped], return_when=asyncio.FIRST_COMPLETED)
