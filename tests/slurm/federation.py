@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -50,13 +51,14 @@ class Federation:
     def client(self, *options: str | Path, state: str = "state", **environment: str | Path) -> list[str]:
         self.authority.issue(self.folder / "tls", pki.silo_id(DOMAIN, SILO))
         silo = self.job["spec"]["silos"][0]
+        app = self.job["spec"]["app"]
         variables = {"OMP_NUM_THREADS": "1", "PYTHONUNBUFFERED": "1", **environment}
         return [
             "env",
             *(f"{name}={value}" for name, value in variables.items()),
             *(sys.executable, "-m", "umbel", "client", "--server", self.address, "--server-name", self.name),
             *("--tls", str(self.folder / "tls"), "--silo", silo["name"], "--dataset", silo["dataset"]),
-            *("--client", self.job["spec"]["app"]["client"], *self._paths),
+            *("--client", app.get("client") or shlex.join([app["script"], *app["args"]]), *self._paths),
             *("--state", str(self.folder / state), *map(str, options)),
         ]
 

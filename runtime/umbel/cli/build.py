@@ -86,6 +86,8 @@ def build_command(
         measured = check.try_initial(builder, image, job)
         check.check_contents(builder, image, job)
         click.echo(check.what_has_run(job, measured))
+        if measured.lacks_compiler:
+            click.echo(check.ADD_COMPILER)
         for warning in check.size_warnings(job, measured):
             click.echo(f"umbel: warning: {warning}", err=True)
     if not push:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line, own_fault
 from umbel.images.packages import needed_extras
-from umbel.images.probe import LAYOUT, PROGRAM, ProbeResult
+from umbel.images.probe import LAYOUT, NO_COMPILER, PROGRAM, ProbeResult
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import USUAL_APP, terms_of
 from umbel.server.initial_model import NO_GPU
@@ -19,6 +19,11 @@ from umbel.sizing.need import Need
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.layout import Layout
 
+ADD_COMPILER = (
+    "the image has no C++ compiler. If the code uses torch.compile, add this line to the Containerfile, after `USER "
+    "root`:\n  RUN apt-get update && apt-get install -y --no-install-recommends g++"
+)
+
 
 class ImageMeasurement(NamedTuple):
     """The peak memory of `initial` in bytes, and the layout of the model that it returns, if there is one."""
@@ -26,6 +31,7 @@ class ImageMeasurement(NamedTuple):
     peak: int
     layout: Layout | None
     fault: str = ""  # of a script that the server does not have to run
+    lacks_compiler: bool = False  # it has torch, but nothing for torch.compile
 
 
 def app_of(job: FederatedJob) -> str:
@@ -99,7 +105,8 @@ def measurement(printed: str) -> ImageMeasurement:
     # An image of 0.2.0 reports only the model's size. Counting it as float32 gives a lower bound for half precision.
     tensors = json.loads(lines[-1]) if lines else [("all", "F32", [result.size // 4], False)]
     specs = [(name, NAMES[code], tuple(shape), buffer) for name, code, shape, buffer in tensors]
-    return ImageMeasurement(result.peak, Layout.build(specs) if result.size else None)
+    layout = Layout.build(specs) if result.size else None
+    return ImageMeasurement(result.peak, layout, lacks_compiler=NO_COMPILER in printed.splitlines())
 
 
 def size_warnings(job: FederatedJob, measured: ImageMeasurement) -> list[str]:

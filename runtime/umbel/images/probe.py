@@ -8,10 +8,12 @@ of its own because `umbel build` 0.2.0 expects exactly three numbers in the last
 
 from __future__ import annotations
 
+import importlib.util
 import json
 import math
 import os
 import resource
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -24,6 +26,7 @@ from umbel.client.initial import SCRIPT_FAILED
 
 PROGRAM = "program"
 LAYOUT = "layout: "
+NO_COMPILER = "torch has no compiler"  # a line of its own too
 
 
 class ProbeResult(NamedTuple):
@@ -87,6 +90,8 @@ def main(app: str) -> int:
         if code == 0:
             if model.exists():
                 print(LAYOUT + json.dumps(tensors_of(model)))
+            if importlib.util.find_spec("torch") and not shutil.which(os.environ.get("CXX", "g++")):
+                print(NO_COMPILER)
             print(json.dumps(measure(model)))
         return code
 

@@ -368,3 +368,15 @@ def test_what_an_image_lacks_is_named(job: Path, tmp_path: Path, capsys, setting
     install_docker(tmp_path, DOCKER + failure)
     assert run(["build", str(job), "--base=base"]) == 2
     assert said in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("compiler", ["", "/usr/bin/g++"])
+def test_an_image_with_torch_says_whether_it_lacks_a_compiler(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], compiler: str
+) -> None:
+    """Mocks stand for the image's packages and programs, and for its `initial`."""
+    monkeypatch.setattr("importlib.util.find_spec", lambda name: name == "torch")
+    monkeypatch.setattr("shutil.which", lambda name: compiler)
+    monkeypatch.setattr("subprocess.call", lambda *_, **__: 0)
+    assert probe.main('["--client=train.py"]') == 0
+    assert check.measurement(capsys.readouterr().out).lacks_compiler == (not compiler)

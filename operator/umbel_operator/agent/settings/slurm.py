@@ -21,6 +21,12 @@ def _name(text: str) -> str:
     return text
 
 
+def _gpu_type(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", text):
+        raise wrong(f"{shown(text)} is not a type of GPU", "write only the type, like a100 for gpu:a100:4")
+    return text
+
+
 SlurmName = Annotated[str, Field(strict=True, max_length=256), AfterValidator(_name)]
 
 
@@ -48,6 +54,9 @@ class SlurmSettings(Part):
     account: SlurmName | None = Field(default=None, description="Account, as sbatch takes it. Default: the user's.")
     qos: SlurmName | None = Field(
         default=None, description="Quality of service, as sbatch takes it. Default: the user's."
+    )
+    gpu_type: Annotated[str, Field(strict=True, max_length=64), AfterValidator(_gpu_type)] | None = Field(
+        default=None, description="Type of the GPUs that clients request, as `sinfo -o %G` shows it. Default: any."
     )
     options: Mapping[str, Text] = Field(
         default_factory=dict,

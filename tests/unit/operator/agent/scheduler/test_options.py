@@ -29,6 +29,12 @@ def test_the_options_of_every_job() -> None:
     ]
 
 
+@pytest.mark.parametrize(("gpus", "asked"), [(2, ["--gpus-per-task=a100:2"]), (0, [])])
+def test_a_sites_type_of_gpu_goes_with_the_jobs_number(gpus: int, asked: list[str]) -> None:
+    options = JobOptions("n", Path("/w"), Path("/w/o"), 60, gpus_per_task=gpus, gpu_type="a100")
+    assert [word for word in options.arguments() if "gpu" in word] == asked
+
+
 def test_options_that_a_job_and_a_site_may_add() -> None:
     options = JobOptions(
         *("n", Path("/w"), Path("/w/o"), 60),

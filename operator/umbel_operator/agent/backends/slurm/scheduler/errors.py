@@ -19,13 +19,16 @@ REFUSALS = (
     (r"invalid partition", "there is no such partition; the site file names it"),
     (r"invalid account|account/partition combination", "the account may not be used here; the site file names it"),
     (r"invalid qos", "there is no such quality of service, or the account may not use it; the site file names it"),
-    (r"generic resource|\bgres\b", "the site has no such GPUs or other generic resources"),
+    (
+        r"generic resource|\bgres\b",
+        "the site has no such GPUs or other generic resources; compare slurm.gpuType with `sinfo -o %G`",
+    ),
     (r"memory specification", "no node has as much memory as the job asks for"),
     (r"cpu count|more processors|ntasks", "no node has as many CPUs as the job asks for"),
     (r"node count", "the partition has fewer nodes than the job asks for"),
     (r"feature specification|constraint", "no node has the features of the site file's constraint"),
     (r"reservation", "the reservation of the site file cannot be used"),
-    (r"requested node configuration", "no node can give what the job asks for"),
+    (r"requested node configuration", "no node can give what the job asks for, such as GPUs of slurm.gpuType"),
     (r"time limit", "the job asks for more time than the partition gives"),
     (r"invalid user|user_?id|not authorized|access/permission denied|permission", "this user may not do that here"),
 )

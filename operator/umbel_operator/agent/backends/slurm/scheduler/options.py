@@ -80,6 +80,7 @@ class JobOptions:
     cpus_per_task: int = 1
     memory_mib: int | None = None
     gpus_per_task: int = 0
+    gpu_type: str | None = None
     site: Mapping[str, str] = field(default_factory=dict)
 
     def arguments(self) -> list[str]:
@@ -113,7 +114,8 @@ class JobOptions:
         if self.memory_mib is not None:
             yield f"--mem={self.memory_mib}M"
         if self.gpus_per_task:
-            yield f"--gpus-per-task={self.gpus_per_task}"
+            typed = f"{self.gpu_type}:" if self.gpu_type else ""
+            yield f"--gpus-per-task={typed}{self.gpus_per_task}"
         for name, value in sorted(self.site.items()):
             yield f"--{name}={value}" if value else f"--{name}"
 
