@@ -307,6 +307,7 @@ class CheckedClient(UserCodeCaller):
             columns=trained.columns.get(0, ()),
             resumed=bool(trained.resumed),
             closing=bool(trained.closing),
+            lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
         )
         return reply, trained.states[0]
 

@@ -130,6 +130,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         cut_short=result.cut_short,
         resumed=result.resumed,
         closing=result.closing,
+        lost_rounds=result.lost_rounds,
         gradients=result.gradients,
         scalars=result.scalars,
         receipt=result.receipt,

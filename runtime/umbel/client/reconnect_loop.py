@@ -87,6 +87,7 @@ class Member(ABC):
         self._protection = protection or Protection()
         self._link = CurrentLink()
         self._backoff = self._timing.backoff()
+        self._failed_sessions = 0  # since the last Welcome
         self._broken: asyncio.Future[str] | None = None
 
     # ---- what a subclass does
@@ -180,11 +181,19 @@ class Member(ABC):
         except TransportError as error:
             if not error.retry:
                 raise
-            log.warning("%s; reconnecting", error)
+            self._log_outage(str(error))
             return None
         if outcome is None:
-            log.warning("the server ended the session; reconnecting")
+            self._log_outage("the server ended the session")
         return outcome
+
+    def _log_outage(self, cause: str) -> None:
+        """Logs the start of an outage, and then only its 10th, 100th … failure, whose cause may be another by now."""
+        self._failed_sessions += 1
+        if self._failed_sessions == 1:
+            log.warning("%s; reconnecting", cause)
+        elif str(self._failed_sessions).rstrip("0") == "1":
+            log.warning("%s; still reconnecting, after %d attempts", cause, self._failed_sessions)
 
     async def _connect_and_talk(self) -> str | None:
         """Runs one session from connecting to its end. Returns the outcome if the job has ended."""
@@ -230,6 +239,7 @@ class Member(ABC):
 
     async def _welcome(self, link: Link, welcome: pb.Welcome) -> None:
         self._backoff.reset()
+        self._failed_sessions = 0
         self._check_terms(welcome)
         fault = self._protection.outdated(welcome)
         if fault:

@@ -64,6 +64,7 @@ class UpdateArrived:
     The engine answers in the same call, with either `Fold` or `Reject`. ``norm``: the 2-norm of the trained components.
     ``scalars``: the metrics that came with the update. ``cut_short``: it is partial, although its plan is unknown.
     ``resumed``: it comes from a script that has resumed from a checkpoint. ``closing``: from after its loop.
+    ``lost_rounds``: that script is past the epochs of so many rounds that a restore has taken from the model.
     """
 
     silo: str
@@ -78,6 +79,7 @@ class UpdateArrived:
     cut_short: bool = False
     resumed: bool = False
     closing: bool = False
+    lost_rounds: int = 0
 
     @property
     def partial(self) -> bool:

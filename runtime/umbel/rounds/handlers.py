@@ -163,6 +163,8 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
         return
     state.attempt.accept(event)
     state.saved.resumed |= event.resumed and state.terms.has_script
+    if state.terms.has_script:
+        state.saved.lost_rounds = max(state.saved.lost_rounds, event.lost_rounds)
     examples = state.attempt.cohort[event.silo].examples
     state.actions.append(do.Fold(event.silo, state.attempt.round, state.attempt.number, examples, scale))
 

@@ -34,12 +34,13 @@ SAME_CLOSING = (
 )
 NOT_CLOSED = "the closing round was left out, since too few scripts left their loops together"
 # Said only at the end, and of no silo by name, since nobody may learn what a silo did in a particular round.
-RESUMED = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
+RESUMED = "at least one silo has resumed its script from a checkpoint, which changes nothing if its `keep` is complete"
+_RESUMED_IN_0_5 = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
 CONTINUED = (
     "the scripts have gone on with the earlier job's optimizers and schedules, which keep their settings, such as a "
     "learning rate, whatever this job's arguments say"
 )
-WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, NOT_CLOSED, SAME_CLOSING, RESUMED)
+WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, NOT_CLOSED, SAME_CLOSING, RESUMED, _RESUMED_IN_0_5)
 
 
 @dataclass(slots=True)
@@ -60,6 +61,7 @@ class SavedState:
     unchanged: int = 0  # committed rounds whose updates did not change the model
     some_ended: int = 0  # committed rounds without the silos whose scripts had ended
     resumed: bool = False  # an update has come from a script that had resumed from a checkpoint
+    lost_rounds: int = 0  # the most that a script has named; see `UpdateArrived`
     closing_asked: bool = False  # a script has sent an update after its loop
     closing_round: int = 0  # the one whose updates are such; it may still await its commit
     closed_unchanged: bool = False  # the closing round has not changed the model
@@ -129,6 +131,7 @@ class SavedState:
             **({"unchanged": self.unchanged} if self.unchanged else {}),
             **({"some_ended": self.some_ended} if self.some_ended else {}),
             **({"resumed": True} if self.resumed else {}),
+            **({"lost_rounds": self.lost_rounds} if self.lost_rounds else {}),
             **({"closing_round": self.closing_round} if self.closing_asked else {}),
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
@@ -152,6 +155,7 @@ class SavedState:
             unchanged=data.get("unchanged", 0),
             some_ended=data.get("some_ended", 0),
             resumed=data.get("resumed", False),
+            lost_rounds=data.get("lost_rounds", 0),
             closing_asked="closing_round" in data,
             closing_round=data.get("closing_round", 0),
             closed_unchanged=data.get("closed_unchanged", False),

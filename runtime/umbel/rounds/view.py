@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from umbel.rounds import preflight, reasons, transitions
 from umbel.rounds.state import Phase, State
-from umbel.rounds.warnings import DEADLINE_TOO_NEAR, attendance_warnings, warnings_of
+from umbel.rounds.warnings import DEADLINE_TOO_NEAR, EPOCHS_LOST, attendance_warnings, describe_lost_epochs, warnings_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +86,8 @@ def _warnings(state: State) -> dict[str, str]:
     ended = bool(saved.outcome)
     warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=terms.timeout, ended=ended)
     warnings |= attendance_warnings(saved.attendance, terms.timeout, terms.evaluation_timeout, ended=ended)
+    if saved.lost_rounds:
+        warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
     seconds_to_end = _seconds_to_end(state, state.now)
     may_end_early = terms.has_script or state.job.spec.rounds.stop_when.metric is not None
     if seconds_to_end is not None and saved.pace.overruns(

@@ -20,6 +20,7 @@ LOSS_ROSE = "LossRose"
 SILOS_MISSING = "SilosMissing"
 EVALUATIONS_LATE = "EvaluationsLate"
 DEADLINE_TOO_NEAR = "DeadlineTooNear"
+EPOCHS_LOST = "EpochsLost"
 
 IF_EARLY = "If that round is early, try a lower learning rate, in the silos or in spec.strategy.parameters"
 
@@ -105,6 +106,14 @@ def attendance_warnings(
         fault = f"round after round, a silo did not evaluate in {evaluation_timeout:.0f} s, so the metrics lack it"
         warnings[EVALUATIONS_LATE] = f"{fault}; {remedy}"
     return warnings
+
+
+def describe_lost_epochs(rounds: int) -> str:
+    return (
+        f"the server has gone back to an older state, so the model lacks the epochs of {rounds:,} "
+        f"round{'s' * (rounds > 1)}, which the scripts do not train again; their optimizers and schedules are that far "
+        "ahead. For the model of all epochs, run the job anew"
+    )
 
 
 def _silos(count: int) -> str:

@@ -232,7 +232,8 @@ class Supervisor:
         stopped."""
         loop = asyncio.get_running_loop()
         while not self._stopping.is_set():
-            process = await processes.start(command(), log, bool(self._commands.debugged), self._fork_servers)
+            debugging, first_gpu = bool(self._commands.debugged), self._commands.first_gpu(name)
+            process = await processes.start(command(), log, debugging, self._fork_servers, first_gpu)
             restarts.started(loop.time())
             self._running[name] = process
             if self._stopping.is_set():  # the stop came while the process was being started
@@ -283,7 +284,9 @@ class Supervisor:
         await asyncio.sleep(SLOW_START_SECONDS)
         if not self._ready.is_set():
             see = processes.see(self._run.server_log)
-            self._presenter.note(f"the server still waits for the client's `initial`, or reads its model{see}")
+            self._presenter.note(
+                f"the server still waits for the job's code to make the initial model, or reads it{see}"
+            )
 
     def _end_without_enough_examples(self, status: Status) -> None:
         """End the job if all silos are connected and have too few examples for a round, since waiting does not help.

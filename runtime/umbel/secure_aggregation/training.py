@@ -55,7 +55,7 @@ def masked_update(
         name: number for name, number in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)
     }
     _keep(silo, pb.SumContext.TRAINING_METRICS, task, model, context.cohort[silo.silo], metrics)
-    kept = ("job_uid", "round", "attempt", "epoch", "receipt", "resumed", "closing", "columns")
+    kept = ("job_uid", "round", "attempt", "epoch", "receipt", "resumed", "closing", "lost_rounds", "columns")
     named = {name: getattr(header, name) for name in kept}
     return pb.UpdateHeader(**named, length=8 * words.length, codec=MASKED), blocks
 

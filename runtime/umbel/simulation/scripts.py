@@ -26,6 +26,7 @@ class ScriptedSilos(OneByOne):
 
     def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
         app.started_by = StartedBy.SIMULATION
+        app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
         super().__init__(app, plan, job)
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
 

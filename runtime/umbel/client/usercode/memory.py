@@ -1,6 +1,6 @@
 """Memory that the two processes of a client share.
 
-It has no name and no file, and is freed when the last process that maps it ends. A pod's /dev/shm is not used, because
+It has no name, and is freed when the last process that maps it ends. A pod's /dev/shm is not used, because
 it has only 64 MiB by default.
 """
 
@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import mmap
 import os
-import secrets
 import sys
+import tempfile
 from typing import NamedTuple
 
 import numpy as np
@@ -67,12 +67,9 @@ def create(label: str) -> int:
     """Returns a descriptor of new, empty memory. ``label`` is its name in /proc."""
     if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create(label, os.MFD_CLOEXEC)
-    import _posixshmem  # type: ignore[import-not-found]  # on macOS; the standard library uses it too
-
-    name = f"/umbel-{secrets.token_hex(8)}"
-    descriptor = _posixshmem.shm_open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode=0o600)
-    _posixshmem.shm_unlink(name)
-    return int(descriptor)
+    # The shared memory of macOS gets its size only once, but a state may grow. A file without a name can.
+    with tempfile.TemporaryFile(prefix=label) as file:
+        return os.dup(file.fileno())
 
 
 def grow(descriptor: int, size: int) -> None:

@@ -103,6 +103,7 @@ class TrainingReply:
     columns: Sequence[str] = ()
     resumed: bool = False
     closing: bool = False
+    lost_rounds: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,6 +186,7 @@ class UpdateReceiver:
             scalars={},
             resumed=header.resumed,
             closing=header.closing,
+            lost_rounds=header.lost_rounds,
         )
         arrival = Arrival(event, update.buffer, columns=tuple(header.columns))
         await self._driver.ready_for(arrival.event)
@@ -218,6 +219,7 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         cut_short=header.cut_short,
         resumed=header.resumed,
         closing=header.closing,
+        lost_rounds=header.lost_rounds,
         gradients=header.gradients,
         norm=norm,
         scalars=dict(header.scalars),

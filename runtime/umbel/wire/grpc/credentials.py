@@ -11,6 +11,8 @@ from __future__ import annotations
 import os
 
 os.environ["GRPC_SSL_CIPHER_SUITES"] = "ECDHE-RSA-AES128-GCM-SHA256"
+# Umbel's children only exec. On macOS Python forks for that, and gRPC's fork handlers can abort the child.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 import grpc
 

@@ -79,6 +79,7 @@ class SlurmJob:
             cpus_per_task=wanted.cpus_per_task,
             memory_mib=max(1, math.ceil(wanted.memory / MIB)) if wanted.memory is not None else None,  # 0 means all
             gpus_per_task=wanted.gpus_per_task,
+            gpu_type=slurm.gpu_type,
             site={**slurm.options, **{key: value for key, value in named.items() if value is not None}},
         )
 
