@@ -1,0 +1,49 @@
+"""Finds a job's Python files, and compares them with another copy by their digests."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from umbel.common.script_command import ScriptCommand
+
+COMPARE_VARIABLE = "UMBEL_COMPARE_CODE"  # set by an agent that runs a job without its image
+COMPARES_CODE = "compares_code"  # the feature with which such a client asks for the server's digests
+NOT_CODE = {"run.json", "pyvenv.cfg", "conda-meta"}  # a folder with one of these is a run, or an environment
+
+
+def job_folder(reference: str, paths: Iterable[str]) -> Path | None:
+    """Returns the first folder with the job's script or module, of these and then of PYTHONPATH, as in an image."""
+    command = ScriptCommand.of(reference)
+    if command:
+        return command.folder_among(paths)
+    module = reference.partition(":")[0].replace(".", "/")
+    for folder in (*paths, *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))):
+        if Path(folder, f"{module}.py").is_file() or Path(folder, module, "__init__.py").is_file():
+            return Path(folder).absolute()
+    return None
+
+
+def code_digests(folder: Path) -> dict[str, str]:
+    """Returns the digest of each Python file by its path in the folder."""
+    digests = {}
+    for parent, folders, files in os.walk(folder):
+        if Path(parent) != folder and NOT_CODE.intersection([*folders, *files]):
+            folders.clear()
+            continue
+        folders[:] = [name for name in folders if not name.startswith(".") and name != "site-packages"]
+        for name in files:
+            if name.endswith(".py") and not name.startswith("."):
+                path = Path(parent, name)
+                digests[str(path.relative_to(folder))] = digest_of(path)
+    return digests
+
+
+def digest_of(path: Path) -> str:
+    """Returns "" for a file that cannot be read."""
+    try:
+        return hashlib.sha256(path.read_bytes().replace(b"\r\n", b"\n")).hexdigest()  # git may convert line ends
+    except OSError:
+        return ""

@@ -1,0 +1,33 @@
+"""The server's side of the comparison of code: the digests of its own files, and the warning about other code."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import cache
+
+from umbel.common import job_code
+
+OTHER_CODE = "OtherCode"  # the kind of the warning
+MAX_FILES = 2000  # so that the digests fit into one message
+MAX_NAMED_SILOS = 10
+
+
+@cache
+def served_digests(reference: str, paths: Sequence[str]) -> Mapping[str, str]:
+    """Returns those of the job's folder, which are read when the first silo asks. Code that is an installed package has
+    none."""
+    folder = job_code.job_folder(reference, paths)
+    return dict(sorted(job_code.code_digests(folder).items())[:MAX_FILES]) if folder else {}
+
+
+def warn_of_other_code(silos: Collection[str]) -> dict[str, str]:
+    """Returns the warning by its kind; nothing if there are no such silos."""
+    if not silos:
+        return {}
+    names = sorted(silos)[:MAX_NAMED_SILOS]
+    if len(silos) > len(names):
+        names.append(f"{len(silos) - len(names)} more")
+    return {
+        OTHER_CODE: f"the code in {', '.join(names)} differs from the job's image; unless it was adapted on purpose, "
+        "the silo's administrator has to install the current files, and finds their names in the client's log"
+    }
