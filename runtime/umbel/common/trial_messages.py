@@ -1,0 +1,55 @@
+"""What `umbel agent try` and the process of a trial tell each other, wherever that process runs.
+
+The request travels in an environment variable. The result is the last line of the output.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+MODULE = "umbel.runner.trial"
+VARIABLE = "UMBEL_TRIAL"
+RESULT = "umbel-trial-result: "
+
+
+@dataclass(frozen=True, slots=True)
+class TrialRequest:
+    """A silo's part of a job. ``data``, ``state``, ``paths``, ``secret_env``: as the options of `umbel client`.
+    ``train``: the whole training, and not only a few steps."""
+
+    manifest: Mapping[str, Any]
+    silo: str
+    train: bool
+    data: str | None = None
+    state: str = ""
+    paths: Sequence[str] = ()
+    secret_env: Sequence[str] = ()
+
+    def encode(self) -> dict[str, str]:
+        """Returns the variable. Its value has none of the characters that Kubernetes or a shell would interpret."""
+        return {VARIABLE: base64.b64encode(zlib.compress(json.dumps(asdict(self)).encode())).decode()}
+
+    @classmethod
+    def decode(cls, value: str) -> TrialRequest:
+        """Ignores fields that a later version has added."""
+        given = json.loads(zlib.decompress(base64.b64decode(value)))
+        return cls(**{name: given[name] for name in cls.__dataclass_fields__ if name in given})
+
+
+def result_line(evaluations: Iterable[tuple[int, Mapping[str, float]]]) -> str:
+    """``evaluations``: each with its round."""
+    return RESULT + json.dumps(dict(evaluations))
+
+
+def read_result(text: str) -> dict[int, dict[str, float]]:
+    """Reads the metrics by round from what follows `RESULT`. The job's code can print anything. Raises ValueError."""
+    try:
+        rounds = json.loads(text).items()
+        return {int(number): {name: float(value) for name, value in metrics.items()} for number, metrics in rounds}
+    except (TypeError, AttributeError, OverflowError, RecursionError) as error:
+        raise ValueError(str(error)) from None
