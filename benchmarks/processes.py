@@ -104,10 +104,14 @@ class Server:
             time.sleep(0.05)
         return str(json.loads((self._home / "endpoints").read_text())["federation"])
 
+    def enroll(self, silo: str) -> Path:
+        """Returns the silo's folder, with a certificate in tls/."""
+        self._authority.issue(self._home / silo / "tls", pki.silo_id("umbel.local", silo), [], 24)
+        return self._home / silo
+
     def client(self, silo: str, url: str) -> subprocess.Popen[bytes]:
         """Starts a silo's client that connects to ``url``."""
-        home = self._home / silo
-        self._authority.issue(home / "tls", pki.silo_id("umbel.local", silo), [], 24)
+        home = self.enroll(silo)
         arguments = [
             *("client", "--server", url, "--server-name", NAME, "--tls", str(home / "tls"), "--silo", silo),
             *("--client", self._client, "--state", str(home / "state"), "--path", str(HERE), *self._privacy),

@@ -163,6 +163,8 @@ def test_no_file_contains_local_paths_or_host_names() -> None:
             text = path.read_text("utf-8")
         except UnicodeDecodeError:
             continue
+        if path == ROOT / "hack/setup-system":  # Debian's package of Docker is named like a registry
+            text = re.sub(r"(?m)^dockerd \S+$", "", text)
         if any(word in text for word in words):  # far quicker than the pattern
             hits += [f"{path.relative_to(ROOT)}: {hit[0]}" for hit in found.finditer(text)]
     assert not hits

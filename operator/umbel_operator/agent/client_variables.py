@@ -8,6 +8,7 @@ from __future__ import annotations
 from umbel.common import table_variable
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.common.failure import SHARE_VARIABLE
+from umbel.common.job_code import COMPARE_VARIABLE
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.resources import effective
@@ -69,6 +70,13 @@ def earlier_state(client: FederatedClient, folder: object) -> dict[str, str]:
     if client.continues is None or folder is None:
         return {}
     return {STATE_VARIABLE: str(folder), JOB_VARIABLE: client.continues.uid}
+
+
+def compare_code(site: SiteFile) -> dict[str, str]:
+    """Returns the variable that makes a client compare the site's copy of the job's code with the server's. It is in no
+    digest, so that an upgrade restarts no client."""
+    settings = site.process or site.slurm
+    return {COMPARE_VARIABLE: "1"} if settings is not None and (settings.python or settings.app_path) else {}
 
 
 def gpu(client: FederatedClient, site: SiteFile) -> dict[str, str]:

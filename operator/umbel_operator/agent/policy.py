@@ -200,7 +200,7 @@ def _resources(client: FederatedClient, site: SiteFile) -> Decision | None:
         if over is None and site.slurm is not None:
             over = over_in_all(client, site.pods)
         wanted = allocation(client, site.pods)
-        in_pod = site.slurm is None and site.process is None
+        in_pod = site.container is not None or (site.slurm is None and site.process is None)  # or in one container
         if over is None and in_pod and wanted.tasks > 1:
             if (wanted.nodes or 1) > 1 or wanted.tasks > MAX_POD_TASKS:
                 return Decision(SINGLE_TASK_ONLY, f"tasks: {wanted.tasks}, nodes: {wanted.nodes or 1}")

@@ -15,6 +15,7 @@ import click
 
 from umbel.cli.stopping import ignore_term, until_stopped
 from umbel.client import already_ended, ending, fence, giving_up
+from umbel.client.code_check import CodeCheck
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import workdir
@@ -158,7 +159,8 @@ async def _take_part(
             ended = await _prepare(setup, connect, credentials, approved, options)
             if ended:
                 return ended
-            member = TrainingMember(code, connect, None, options.guard, options.rest, protection, options.weight)
+            check = CodeCheck.if_asked(setup.client, setup.paths)
+            member = TrainingMember(code, connect, None, options.guard, options.rest, protection, options.weight, check)
             return await member.run(), code.job_uid
 
         if options.place.size == options.local_ranks == 1:

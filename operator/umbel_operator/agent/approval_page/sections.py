@@ -7,7 +7,7 @@ A promise that only the hub can keep is marked as such.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,6 +17,8 @@ from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approval_page import overview, protection
 from umbel_operator.agent.approval_page.parts import Section, Statement
 from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.backends.container.command_line import opens_network
+from umbel_operator.agent.settings.container import ContainerSettings
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset
 
@@ -166,6 +168,8 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
 
 def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statement:
     """Says what `manifests.network_policy` allows. The chart adds `network.outlet`, so a given file may lack it."""
+    if site.container is not None:
+        return _container_isolation(site.container, site.process.app_path if site.process else ())
     if site.process is not None or site.slurm is not None:
         words = "The code can connect anywhere that its machine can: Umbel does not limit that."
         return Statement("Isolation", f"{words} Outside a container, it can read what its account can.")
@@ -187,6 +191,21 @@ def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statem
         only = f"the addresses that servers may have ({', '.join(map(_addresses, site.policy.servers))})"
     words = f"The code can connect only to {only}{'' if added else ', not even to DNS'}. {unenforced}"
     return Statement("Network", words + (" The site file also opens DNS at any address, and:" if added else ""), opened)
+
+
+def _container_isolation(container: ContainerSettings, app_path: Sequence[str]) -> Statement:
+    files = "The code runs in a container, without root, and sees no other files of the machine than those above."
+    if app_path:
+        files += f" It also sees {', '.join(app_path)}, whose modules replace the image's."
+    if opens_network(container.options):
+        network = "The site file gives it a network, so it can connect anywhere: Umbel does not limit that."
+    else:
+        network = (
+            "It has no network, not even DNS, and can connect only to the address that the hub names for the job's "
+            "server. Nothing inspects what it sends there."
+        )
+    more = " The site file adds these options of the engine, which can widen that:" if container.options else ""
+    return Statement("Isolation", f"{files} {network}{more}", " ".join(container.options))
 
 
 def _addresses(rule: Egress) -> str:

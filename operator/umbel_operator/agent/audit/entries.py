@@ -15,6 +15,7 @@ from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.approvals.series import JobSeries, job_key
 from umbel_operator.agent.audit.chain import Entry
+from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.settings.site import SiteFile
@@ -28,6 +29,7 @@ DEBITED = "debited"
 STOPPED = "stopped"
 COUNTED = "counted"
 REVOKED = "revoked"
+TRIED = "tried"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -58,6 +60,13 @@ def decided(
     if site is not None and site.local_code:
         entry["local_code"] = list(site.local_code)
     return entry if answer is None else {**entry, "answer": asdict(answer)}
+
+
+def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool) -> Entry:
+    """Notes a trial before its code runs. ``whole``: all of the training, and not only a few steps."""
+    job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "dataset": client.dataset}
+    entry: Entry = {"audit": TRIED, **job, "image": client.image, "client": client.client, "whole": whole, "by": by}
+    return {**entry, "local_code": list(site.local_code)} if site.local_code else entry
 
 
 def counted(request: ApprovalRequest, series: JobSeries) -> Entry:

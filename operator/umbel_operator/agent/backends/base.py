@@ -48,6 +48,10 @@ class Backend(Protocol):
         """Returns the names of the clients that still have something in the silo to be removed."""
         ...
 
+    async def count_trials(self) -> int:
+        """Returns how many trials of `umbel agent try` take a client's turn now."""
+        ...
+
     async def watch(self, changed: Callable[[str], None]) -> None:
         """Runs forever, and calls ``changed`` with the name of each client that has changed."""
         ...

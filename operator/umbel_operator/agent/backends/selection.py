@@ -15,6 +15,7 @@ from umbel_operator.agent.approvals.store import ApprovalStore, ConfigMapStore, 
 from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets
 from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend
+from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
@@ -24,7 +25,7 @@ from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.outlet import listener
 from umbel_operator.agent.outlet.settings import OutletSettings
 from umbel_operator.agent.privacy.store import PrivacyFolder, PrivacySecret, PrivacyStore
-from umbel_operator.agent.settings.site import BackendName, SiteFile
+from umbel_operator.agent.settings.site import BackendName, ProcessSettings, SiteFile
 from umbel_operator.kube.kubeconfig import Access
 from umbel_operator.names import short_hash
 
@@ -119,9 +120,11 @@ async def open_backend(
         if site_file is not None:
             with suppress(OSError):  # without the note, the commands ask for --site
                 files.write_private(directory.path / SITE_NOTE, bytes(site_file))
+        if site.process is not None:
+            check_program(site.process)
         stores = FolderStore(directory.path), PrivacyFolder(directory.path)
         record = AuditRecord(RecordFolder(directory.path))
-        yield OpenBackend(_local(site, directory), *stores, record=record, directory=directory)
+        yield OpenBackend(local_backend(site, directory), *stores, record=record, directory=directory)
     finally:
         directory.close()
 
@@ -139,9 +142,8 @@ def check_options(name: BackendName, given: Mapping[str, object]) -> None:
             raise CliError(f"{option}: does not apply to the backend {name}; leave it out")
 
 
-def _local(site: SiteFile, directory: StateDirectory) -> Backend:
+def local_backend(site: SiteFile, directory: StateDirectory) -> Backend:
     if site.process is not None:
-        _executable("process.python", site.process.python)
         return ProcessBackend(directory)
     assert site.slurm is not None  # checked by `site.check_backend`
     return SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds)
@@ -167,6 +169,13 @@ def route_fault(site: SiteFile, *, through_entrance: bool) -> str:
     return ""
 
 
-def _executable(field: str, path: str) -> None:
-    if not os.access(path, os.X_OK):
-        raise CliError(f"{field}: {path} cannot be run here; name the Python of a virtual environment with umbel")
+def check_program(process: ProcessSettings) -> None:
+    """Raises CliError if the engine or the Python that runs the clients is missing."""
+    if process.container is not None:
+        try:
+            engine.require_program(process.container.program)
+        except engine.EngineError as error:
+            raise CliError(str(error)) from None
+    elif not os.access(process.python or "", os.X_OK):
+        remedy = "name the Python of a virtual environment with umbel"
+        raise CliError(f"process.python: {process.python} cannot be run here; {remedy}")

@@ -15,6 +15,7 @@ from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, ResourceL
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, LabelKey, LabelValue, Part, Quantity, SiloName, Text
 from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.yaml_io import Loader
+from umbel_operator.agent.settings.container import ContainerSettings
 from umbel_operator.agent.settings.eligibility import unmeasurable
 from umbel_operator.agent.settings.privacy import PrivacyMinimum
 from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable, writable_data
@@ -190,10 +191,15 @@ class NetworkSettings(Part):
 
 
 class ProcessSettings(Part):
-    """The settings for clients that run as plain processes."""
+    """The settings for clients on the agent's own machine: in containers, or as plain processes."""
 
-    python: Folder = Field(
-        description="Python of a virtual environment that has umbel and the packages that the jobs import."
+    container: ContainerSettings | None = Field(
+        default=None, description="Run the job's image with a container engine. Give either this or python."
+    )
+    python: Folder | None = Field(
+        default=None,
+        description="Python of a virtual environment that has umbel and the packages that the jobs import. Give either "
+        "this or container.",
     )
     app_path: tuple[Folder, ...] = Field(default=(), max_length=32, description="Folders that hold the jobs' modules.")
     environment: Mapping[Variable, Text] = Field(
@@ -204,6 +210,12 @@ class ProcessSettings(Part):
         description="Time between TERM and KILL when a client is stopped. The client has two thirds of it to "
         "send its result.",
     )
+
+    @model_validator(mode="after")
+    def _one_of_the_two(self) -> ProcessSettings:
+        if (self.python is None) == (self.container is None):
+            raise wrong("has both or neither of python and container", "give exactly one of the two")
+        return self
 
 
 class SiteFile(Part):
@@ -230,6 +242,11 @@ class SiteFile(Part):
     slurm: SlurmSettings | None = Field(
         default=None, description="Settings of the slurm backend. Required with that backend."
     )
+
+    @property
+    def container(self) -> ContainerSettings | None:
+        """The engine's settings, if clients run in containers on the agent's own machine."""
+        return self.process.container if self.process is not None else None
 
     @property
     def local_code(self) -> tuple[str, ...]:
@@ -269,10 +286,11 @@ def check_backend(site: SiteFile, backend: BackendName) -> None:
     """Raises SiteError for sections that ``backend`` needs and are missing, and for those that it ignores."""
     pod = backend == "kubernetes"
     contained = pod or (backend == "slurm" and site.slurm is not None and site.slurm.container is not None)
+    on_machine = backend == "process" and site.container is not None
     faults = list(_foreign(site, backend))
     for name, dataset in site.datasets.items():
-        faults += unusable(name, dataset, backend, contained=contained)
-    faults += unmeasurable(site.eligibility, own_network=pod, own_devices=contained)
+        faults += unusable(name, dataset, backend, contained=contained or on_machine)
+    faults += unmeasurable(site.eligibility, own_network=pod or on_machine, own_devices=contained or on_machine)
     if backend != "kubernetes" and getattr(site, backend) is None:
         faults.append(Fault(backend, "is missing", f"add it: the backend {backend} needs it"))
     if faults:

@@ -56,7 +56,7 @@ class SecretVariable(Part):
     name: Variable = Field(description="Name of the variable.")
     secret: DnsName | None = Field(default=None, description="Secret in the agent's namespace, for pods.")
     key: SecretKey | None = Field(default=None, description="Key in that Secret. Default: the variable's name.")
-    file: Folder | None = Field(default=None, description="File with the value, for processes and Slurm jobs.")
+    file: Folder | None = Field(default=None, description="File with the value, for clients outside a cluster.")
 
     @model_validator(mode="after")
     def _one_source(self) -> SecretVariable:
@@ -73,7 +73,7 @@ class ExtraVolume(Part):
     mount_path: Folder = Field(description="Path at which the client sees the volume.")
     volume_claim: DnsName | None = Field(default=None, description="PersistentVolumeClaim, for pods.")
     secret: DnsName | None = Field(default=None, description="Secret whose keys become files, for pods.")
-    path: Folder | None = Field(default=None, description="File or folder of the compute nodes, for Apptainer.")
+    path: Folder | None = Field(default=None, description="File or folder, for a container outside a cluster.")
     sub_path: SubPath | None = Field(default=None, description="Part of the claim or Secret. Default: all of it.")
     read_only: Flag = Field(
         default=True,
@@ -104,9 +104,7 @@ class SiteDataset(Part):
     sub_path: SubPath | None = Field(
         default=None, description="Folder or file in that volume. Default: the whole volume."
     )
-    path: Folder | None = Field(
-        default=None, description="Absolute path of the data, for clients that run as processes or Slurm jobs."
-    )
+    path: Folder | None = Field(default=None, description="Absolute path of the data, for clients outside a cluster.")
     namespaces: Patterns = Field(
         default=EVERY, description="Patterns of the hub's namespaces whose jobs may use the dataset."
     )

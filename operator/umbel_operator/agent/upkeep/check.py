@@ -27,6 +27,7 @@ from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
 from umbel_operator.agent.outlet import listener, own_calls
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.tunnel import dial, password_guard, protocol
 
@@ -182,8 +183,10 @@ async def resources(agent: CheckedAgent) -> list[Look]:
     looks = []
     if agent.cluster is None and listener.is_missing(agent.folder):
         looks.append(("the outlet", f"does not run; see the agent's log, and {agent.folder / listener.LOG_FILE}"))
-    if site.process is not None:
-        python = site.process.python
+    if site.container is not None:
+        looks += await asyncio.to_thread(check_containers, site)
+    elif site.process is not None:
+        python = str(site.process.python)
         looks.append(("process.python", "" if shutil.which(python) else f"{python} cannot be run here"))
         for name, dataset in site.datasets.items():
             if dataset.path is not None:

@@ -6,13 +6,16 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 # The agent needs these variables of the shell in which the command is typed: they say where the scheduler's commands
-# are, and how the hub is reached. Neither systemd nor cron reads the files of a login shell.
+# are, how the hub is reached, and where a container engine has its images and its login. Neither systemd nor cron reads
+# the files of a login shell.
 KEPT = (
     *("PATH", "LD_LIBRARY_PATH", "SLURM_CONF", "SLURM_CONF_SERVER", "TZ", "XDG_STATE_HOME"),
     *("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "https_proxy", "http_proxy", "no_proxy"),
     *("GRPC_PROXY", "grpc_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"),
+    *("XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "REGISTRY_AUTH_FILE", "DOCKER_HOST", "DOCKER_CONFIG"),
+    *("CONTAINERS_CONF", "CONTAINERS_STORAGE_CONF", "APPTAINER_CACHEDIR", "APPTAINER_TMPDIR"),
 )
-PATHS = ("SLURM_CONF", "XDG_STATE_HOME", "SSL_CERT_FILE")
+PATHS = ("SLURM_CONF", "XDG_STATE_HOME", "SSL_CERT_FILE", "REGISTRY_AUTH_FILE", "DOCKER_CONFIG")
 PATH_LISTS = ("PATH", "LD_LIBRARY_PATH", "SSL_CERT_DIR")
 AGAIN_SECONDS = 30
 

@@ -1,11 +1,11 @@
-"""Removes what an agent has made in the silo's cluster before the agent itself is removed. Retained state stays."""
+"""Removes what an agent has made in its silo before the agent itself is removed. Retained state stays."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import yaml
 
@@ -13,13 +13,18 @@ from umbel_operator import kube
 from umbel_operator.agent import reconcile
 from umbel_operator.agent.approvals.store import ConfigMapStore
 from umbel_operator.agent.audit import entries
-from umbel_operator.agent.audit.store import RecordSecrets
+from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets
 from umbel_operator.agent.audit.writer import AuditRecord
+from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
+from umbel_operator.agent.backends.local.directory import StateDirectory
+from umbel_operator.agent.backends.selection import local_backend
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import SecretStore
+from umbel_operator.agent.outlet import listener
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.trials.folders import remove_abandoned
 from umbel_operator.scaling import scale_down
 
 LOOK_SECONDS = 1.0
@@ -86,21 +91,48 @@ async def remove_clients(
     watching = asyncio.create_task(backend.watch(lambda _: None))  # a deleted pod shows its rounds only to a watch
     try:
         while left := await _remaining_clients(silo, namespace, site, backend):
-            for name in left:  # repeated, because a client's NetworkPolicy can go only after its pod
-                managed = await backend.observe(name, None, site)
-                record.note(*entries.stopped(name, managed.rounds_until_stopped))
-                await backend.execute(reconcile.plan_removal(managed))
+            await _remove_once(backend, left, site, record)  # a client's NetworkPolicy can go only after its pod
             if time.monotonic() > end:
                 break
             await asyncio.sleep(LOOK_SECONDS)
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
-        record.note(*({"audit": entries.GONE, "name": name, "detail": UNINSTALLED} for name in sorted(first)))
-        if not await record.saved():  # which must not keep a silo from leaving
-            say("the end of the clients is not in the audit record, which is full, damaged or out of reach")
+        await _record_gone(first, record, say)
     gave_up = f"gave up waiting for {len(left)} of {len(first)} clients: {', '.join(sorted(left))}"
     say(gave_up if left else f"{len(first)} clients removed")
+
+
+async def remove_local_clients(
+    directory: StateDirectory, site: SiteFile, end: float, say: Callable[[str], None]
+) -> None:
+    """Like `remove_clients`, outside a cluster. The caller holds ``directory``. Raises BackendError or TimeoutError."""
+    backend = local_backend(site, directory)
+    record = AuditRecord(RecordFolder(directory.path))
+    first = await backend.known()
+    while left := await backend.known():
+        if time.monotonic() > end:
+            raise TimeoutError(f"gave up waiting for {', '.join(sorted(left))}; run this command again")
+        await _remove_once(backend, left, site, record)
+        await asyncio.sleep(LOOK_SECONDS)
+    listener.dismiss(directory)
+    remove_abandoned(directory.path)
+    await _record_gone(first, record, say)
+    say(f"{len(first)} clients removed")
+
+
+async def _remove_once(backend: Backend, names: Iterable[str], site: SiteFile, record: AuditRecord) -> None:
+    """Takes the next step in the removal of each client."""
+    for name in names:
+        managed = await backend.observe(name, None, site)
+        record.note(*entries.stopped(name, managed.rounds_until_stopped))
+        await backend.execute(reconcile.plan_removal(managed))
+
+
+async def _record_gone(names: Iterable[str], record: AuditRecord, say: Callable[[str], None]) -> None:
+    record.note(*({"audit": entries.GONE, "name": name, "detail": UNINSTALLED} for name in sorted(names)))
+    if not await record.saved():  # which must not keep a silo from leaving
+        say("the end of the clients is not in the audit record, which is full, damaged or out of reach")
 
 
 async def _remaining_clients(silo: kube.Kube, namespace: str, site: SiteFile, backend: KubernetesBackend) -> set[str]:

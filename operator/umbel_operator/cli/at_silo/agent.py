@@ -26,6 +26,7 @@ from umbel_operator.cli.at_silo import (
     agent_series,
     agent_service,
     agent_show,
+    agent_try,
     agent_upkeep,
 )
 from umbel_operator.cli.at_silo.agent_state import BACKEND, STATE_DIR, backend_of, site_to_run
@@ -44,6 +45,7 @@ for command in (
     *(agent_join.join_command, agent_check.check_command, agent_upkeep.uninstall_command),
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
     *(agent_audit.audit_command, agent_show.show_command, agent_results.metrics, agent_outlet.outlet_command),
+    agent_try.try_command,
 ):
     agent.add_command(command)
 

@@ -127,6 +127,10 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return f"in {entry['series']}: {entry['limits']}"
         case entries.REVOKED:
             return f"{entry['series']} by {entry['by']}"
+        case entries.TRIED:
+            code = f"the code in {', '.join(entry['local_code'])}" if "local_code" in entry else entry["image"]
+            extent = "the whole training" if entry["whole"] else "a few steps"
+            return f"{extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
         case entries.GONE:
             return str(entry.get("detail", ""))
         case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:

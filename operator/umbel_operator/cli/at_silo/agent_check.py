@@ -20,6 +20,7 @@ from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 from umbel_operator.agent.upkeep import check
+from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
 from umbel_operator.cli.at_silo.agent_upkeep import KUBECONFIG, NAMESPACE, with_cluster
 from umbel_operator.cli.options import CONTEXT
@@ -76,7 +77,8 @@ def check_command(
     """Check a site file, and whether its silo can work.
 
     It tries the connection to the hub step by step, with this shell's proxy settings. It also checks the datasets, and
-    whether the hub hears the agent. With --site alone, and no agent on this machine, it checks only that file.
+    whether the hub hears the agent. With --site alone, and no agent on this machine, it checks only that file,
+    and its container engine.
     """
     if join is not None:
         return asyncio.run(_check_invitation(join, state_dir))
@@ -129,6 +131,10 @@ def check_command(
         return asyncio.run(_check(agent, [agent]))
     if click.get_current_context().get_parameter_source("state_dir") is ParameterSource.COMMANDLINE:
         raise CliError(f"--state-dir {folder}: no agent has joined or run there; to check only the file, leave it out")
+    if site.container is not None:  # so that the engine and the datasets can be set up before the silo joins
+        code = _show(check_containers(site))
+        click.echo("the hub was not checked, since no agent has joined or run here", err=True)
+        return code
     click.echo("only the file was checked; for its silo, give the agent's --state-dir or --namespace", err=True)
     return 0
 

@@ -24,8 +24,9 @@ from umbel_operator.agent.audit.store import RecordSecrets, RecordStore
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
 from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_audit import printable
-from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.agent.trials.results import AloneResult, TrainedAlone
+from umbel_operator.cli.at_silo.agent_audit import printable, record_store
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
 from umbel_operator.kube.kubeconfig import AccessError
@@ -56,7 +57,10 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
 @IMAGE
 @silo_options
 def metrics(job: str, uid: str, image: str, **where: Any) -> None:
-    """Print how each round's model of JOB did on this silo's own held-out data, beside the job's pooled values."""
+    """Print how each round's model of JOB did on this silo's own held-out data, beside the job's pooled values.
+
+    After `umbel agent try --train`, the column alone has the same round of this silo's training by itself.
+    """
     state = StoredClientState(job, uid, image, AgentState.of(**where))
     content = io.BytesIO()
     state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
@@ -64,17 +68,50 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     if not found:
         why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
         raise CliError(f"{state.job}: has no metrics here; {why}")
-    titles = list(dict.fromkeys(name for each in found for name in each.metrics))
-    columns = [(name, False) for name in titles]
-    for name in (name for name in titles if any(name in each.pooled for each in found)):
-        columns.insert(columns.index((name, False)) + 1, (name, True))
-    rows = [["round", "examples", *("pooled" if pooled else bounded(name) for name, pooled in columns)]]
-    for each in found:
-        values = ((each.pooled if pooled else each.metrics).get(name) for name, pooled in columns)
+    alone = _trained_alone(state)
+    # Each metric's own column, and then those of its comparisons that have a value.
+    table: list[tuple[str, list[float | None]]] = []
+    for name in dict.fromkeys(name for each in found for name in each.metrics):
+        table.append((bounded(name), [each.metrics.get(name) for each in found]))
+        pooled = [each.pooled.get(name) for each in found]
+        by_itself = [alone.get(each.round, {}).get(name) for each in found]
+        table += [column for column in (("pooled", pooled), ("alone", by_itself)) if set(column[1]) != {None}]
+    rows = [["round", "examples", *(title for title, _ in table)]]
+    for index, each in enumerate(found):
+        values = (column[index] for _, column in table)
         rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         click.echo("  ".join(map(str.rjust, row, widths)))
+
+
+def _trained_alone(state: StoredClientState) -> Mapping[int, Mapping[str, float]]:
+    """Returns the metrics by round of the last whole trial under the job's name, and says what that trial was."""
+
+    async def read(silo: str, place: Path | SiloNamespace) -> tuple[TrainedAlone | None, list[chain.Entry]]:
+        try:
+            result = await AloneResult(silo, state.job, place).read()
+            return result, chain.read(await record_store(silo, place).parts()).entries if result else []
+        except kube.ApiError as error:
+            if error.status != 403:  # the job's own metrics need no right to read Secrets
+                raise
+            return None, []
+
+    result, recorded = state.agent.run(read)
+    if result is None:
+        return {}
+    allowed = (entry for entry in reversed(recorded) if entry["audit"] == entries.ALLOWED)
+    job = next((entry for entry in allowed if entry["job"] == state.job and entry["uid"].startswith(state.uid)), {})
+    trial = f"the trial of {result.time}"
+    if job.get("dataset", result.dataset) != result.dataset:
+        click.echo(f"{trial} is left out, since it had another dataset; repeat `umbel agent try --train`", err=True)
+        return {}
+    tried = {"namespace": result.namespace, "image": result.image, "client": result.client}
+    other = [name for name, value in tried.items() if value and job.get(name, value) != value]
+    other = ["module or command line" if name == "client" else name for name in other]
+    differences = f", which had another {' and '.join(other)} than the job" if other else ""
+    click.echo(f"alone: {trial}{differences}", err=True)
+    return result.metrics
 
 
 @click.command("model")

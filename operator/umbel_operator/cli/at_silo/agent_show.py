@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import itertools
-from dataclasses import fields, replace
+from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
 import click
 
 from umbel.errors import CliError
-from umbel.job import FederatedJob, Resources, Silo, load, resolve
-from umbel.privacy.terms import JobTerms, needs_terms
-from umbel_operator.agent import federatedclient
+from umbel.job import load
 from umbel_operator.agent.approval_page.parts import JobSummary
 from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
 from umbel_operator.agent.approvals.answers import Answers, SeriesAnswer
 from umbel_operator.agent.approvals.details import warnings
-from umbel_operator.agent.approvals.request import ApprovalRequest, client_of, request_of
+from umbel_operator.agent.approvals.request import ApprovalRequest, client_of
 from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.policy import ALLOWED, APPROVAL_OUTDATED, APPROVAL_PENDING, DENIED, decide
@@ -28,9 +25,8 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.cli.at_silo.agent_approvals import spending_lines
 from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_if_selected, request_in
 from umbel_operator.cli.at_silo.stored_approvals import named, stored_requests
-
-NO_IMAGE = "none"  # stands in while a manifest without an image is read as a request
 
 
 @click.command("show")
@@ -48,7 +44,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
         raise CliError("name either a JOB or a --manifest")
     state = AgentState.of(**where)
     if manifest is not None:
-        request = _from_manifest(manifest, state.site)
+        request = request_in(manifest, as_if_selected(load(manifest), state.site), state.site)
         status, refusal = _status(request, state.site, None)
     else:
         request, status, refusal = _existing(str(job), state)
@@ -97,8 +93,7 @@ def _recorded_request(entry: chain.Entry) -> ApprovalRequest:
 def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> tuple[str, str]:
     """Returns the status, and the rule that refuses the job, if any. ``answers``: None if the job does not exist."""
     if not request.image:  # the hub will choose one, so all other rules are checked
-        policy = site.policy.model_copy(update={"images": ("*",), "require_digest": False})
-        site = site.model_copy(update={"policy": policy})
+        site = allowing_any_image(site)
     decision = decide(client_of(request, site.silo), site, answers or {})
     if decision.reason not in (ALLOWED, APPROVAL_PENDING, APPROVAL_OUTDATED, DENIED):
         return f"The site file refuses this job: {decision.message}.", decision.detail
@@ -110,54 +105,3 @@ def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -
         series = f", as a job of {answer.series}" if isinstance(answer, SeriesAnswer) else ""
         return f"{answer.verdict} by {answer.by} at {answer.at}{series}.", ""
     return f"It waits: {decision.message}.", ""
-
-
-def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
-    """Returns the request that the hub would make, by the hub's own code. Raises CliError or JobError."""
-    from umbel_operator.hub.manifests.client import federated_client
-    from umbel_operator.hub.manifests.common import JobIdentity
-    from umbel_operator.hub.settings import HubSettings
-
-    job = resolve(_as_if_selected(load(path), site))
-    own = next((silo for silo in job.spec.silos if silo.name == site.silo), None)
-    if own is None:
-        raise CliError(f"{path}: spec.silos does not have this silo, {site.silo}; list it there, or select it")
-    identity = JobIdentity(job.metadata.name, job.metadata.namespace, "unknown")
-    obj = federated_client(
-        identity,
-        _with_image(job),
-        own,
-        HubSettings(),
-        desired="Running",
-        url=None,
-        bundle="",
-        certificate=None,
-        terms=JobTerms.for_agents(job).for_silo(site.silo).text if needs_terms(job) else "",
-        continues={"name": job.spec.continue_from, "uid": "unknown"} if job.spec.continue_from else None,
-        annotations=job.metadata.annotations,
-    )
-    try:
-        request = request_of(federatedclient.read(obj, site.policy.algorithms))
-    except ValueError as error:
-        raise CliError(f"{path}: an agent would refuse this job: {error}") from None
-    return replace(request, image=job.spec.app.image or "")
-
-
-def _as_if_selected(job: FederatedJob, site: SiteFile) -> FederatedJob:
-    """Returns a job with a siloSelector as the hub would run it with this silo and as few others as it needs. Its terms
-    name no other silo, since a selector is incompatible with secure aggregation and programs. Raises JobError."""
-    selector = job.spec.silo_selector
-    if selector is None:
-        return job
-    rounds = resolve(job).spec.rounds
-    others = (f"selected-{number}" for number in itertools.count(1) if f"selected-{number}" != site.silo)
-    names = [site.silo, *itertools.islice(others, max(rounds.updates or 1, rounds.quorum or 1) - 1)]
-    silos = tuple(
-        Silo(name=entry, dataset=selector.dataset, resources=selector.resources or Resources()) for entry in names
-    )
-    return job.model_copy(update={"spec": job.spec.model_copy(update={"silos": silos, "silo_selector": None})})
-
-
-def _with_image(job: FederatedJob) -> FederatedJob:
-    app = job.spec.app.model_copy(update={"image": job.spec.app.image or NO_IMAGE})
-    return job.model_copy(update={"spec": job.spec.model_copy(update={"app": app})})

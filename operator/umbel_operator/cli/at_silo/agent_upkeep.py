@@ -13,9 +13,11 @@ import click
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.backends.container.engine import EngineError
+from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
 from umbel_operator.agent.settings.site import load
 from umbel_operator.agent.upkeep import uninstall
-from umbel_operator.cli.at_silo.agent_state import SITE, find_agent
+from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, AgentState, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
@@ -35,18 +37,25 @@ NAMESPACE = click.option(
 
 @click.command("uninstall")
 @SITE
-@click.option("--deployment", required=True, metavar="NAME", help="The agent's Deployment, which is stopped first.")
+@STATE_DIR
 @click.option(
-    "--pods", required=True, metavar="SELECTOR", help="Labels of the agent's pod, to wait until it has ended."
+    "--deployment", default="", metavar="NAME", help="In a cluster: the agent's Deployment, which is stopped."
+)
+@click.option(
+    "--pods",
+    default="",
+    metavar="SELECTOR",
+    help="In a cluster: labels of the agent's pod, to wait until it has ended.",
 )
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the renewed kubeconfig, which is deleted.")
-@click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for pods to be gone.")
+@click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for the clients to be gone.")
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
 @KUBECONFIG
 @CONTEXT
 @NAMESPACE
 def uninstall_command(
     site_file: Path | None,
+    state_dir: Path | None,
     deployment: str,
     pods: str,
     hub_secret: str,
@@ -56,10 +65,20 @@ def uninstall_command(
     context: str | None,
     namespace: str,
 ) -> None:
-    """Stop the agent and remove its clients. State volumes stay if the site file retains them.
+    """Remove the agent's clients and their keys. Their state stays if the site file retains it.
 
-    The chart runs this command before it is uninstalled.
+    In a cluster, it stops the agent first, and the chart runs it before it is uninstalled. Elsewhere, stop the agent
+    yourself.
     """
+    if not (deployment and pods):
+        state = AgentState.of(site_file, None, state_dir, kubeconfig, namespace, context)
+        if state.backend == "kubernetes":
+            raise CliError(f"{'--pods' if deployment else '--deployment'}: is missing; an agent in a cluster needs it")
+        of_clusters = {"--deployment": deployment, "--pods": pods, "--hub-secret": hub_secret, "--release": release}
+        for option in (option for option, value in of_clusters.items() if value):
+            raise CliError(f"{option}: does not apply to the backend {state.backend}; leave it out")
+        asyncio.run(_uninstall_from_machine(state, time.monotonic() + timeout))
+        return
     if site_file is not None:
         site = load(site_file)
     else:
@@ -83,6 +102,21 @@ def uninstall_command(
         await uninstall.forget(silo, here, site, hub_secret)
 
     with_cluster(kubeconfig, context, work, as_kubectl=site_file is None)
+
+
+async def _uninstall_from_machine(state: AgentState, end: float) -> None:
+    if not (state.folder.expanduser() / "clients").is_dir():
+        raise CliError(f"--state-dir {state.folder}: no agent has run there; name the agent's state directory")
+    directory = StateDirectory(state.folder)
+    try:
+        directory.hold()
+        await uninstall.remove_local_clients(directory, state.site, end, click.echo)
+    except DirectoryError:
+        raise CliError(f"{state.folder}: its agent runs, and would start its clients again; stop it first") from None
+    except (BackendError, EngineError, OSError) as error:
+        raise CliError(str(error)) from None
+    finally:
+        directory.close()
 
 
 def with_cluster(

@@ -104,6 +104,7 @@ class Silo:
         self.world = world
         self.trouble: BackendError | None = None
         self.observed = 0
+        self.trials = 0
         self.changed: Callable[[str], None] | None = None
 
     async def observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> ManagedClient:
@@ -116,6 +117,9 @@ class Silo:
     async def execute(self, plan: ClientPlan) -> None:
         for action in plan.actions:
             self.world.do(action)
+
+    async def count_trials(self) -> int:
+        return self.trials
 
     async def known(self) -> list[str]:
         if self.trouble is not None:

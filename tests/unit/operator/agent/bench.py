@@ -28,7 +28,12 @@ from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.folder_client import FolderClient
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.backends.process.launcher import Exit, ProcessState
-from umbel_operator.agent.backends.process.process_client import ProcessClient, SignalProcess, StartProcess
+from umbel_operator.agent.backends.process.process_client import (
+    ProcessClient,
+    SignalProcess,
+    StartContainer,
+    StartProcess,
+)
 from umbel_operator.agent.backends.slurm.jobs import CancelJob, SlurmJobs, SubmitJob, job_name
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 from umbel_operator.agent.backends.slurm.slurm_client import SlurmClient
@@ -189,7 +194,7 @@ class Machine(Bench):
 
     def do(self, action: object, steps: Iterator[None]) -> None:
         match action:
-            case StartProcess(folder, start, _, _):
+            case StartProcess(folder, start) | StartContainer(folder, start):
                 self.write(RecordStart(folder, start), steps)
                 self.alive.append(start.token)
                 next(steps)

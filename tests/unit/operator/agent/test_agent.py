@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from unit.operator.agent.at_work import Hub, Silo, at_work, said, signed, until
-from unit.operator.agent.silo import NAME, RUNNING, World, federated_client, pod, site_file
+from unit.operator.agent.silo import NAME, RUNNING, UNASKED, World, federated_client, pod, site_file
 
 from umbel_operator import kube, logs
 from umbel_operator.agent import agent as agent_module
@@ -31,6 +31,21 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def world(tmp_path: Path) -> World:
     return World(tmp_path, site_file(retainState=False))
+
+
+async def test_a_trial_takes_the_turn_of_a_client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "TRIAL_SECONDS", 0.01)
+    world = World(tmp_path, site_file(policy={"images": ["*"], "maxClients": 1, **UNASKED}))
+    world.now = time.time()
+    hub, silo = Hub(), Silo(world)
+    silo.trials = 1
+    hub.put(federated_client())
+    async with at_work(hub, silo, tmp_path):
+        await until(lambda: said(hub, "Ready") == "WaitingForCertificate")
+        signed(hub, world)
+        await until(lambda: said(hub, "Ready") == "WaitingForTurn")
+        silo.trials = 0
+        await until(lambda: said(hub, "Ready") == "Pending")
 
 
 async def test_the_whole_life_of_a_client(world: World, tmp_path: Path) -> None:

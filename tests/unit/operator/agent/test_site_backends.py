@@ -92,8 +92,7 @@ def test_sections_of_other_backends_are_refused(backend: BackendName, data: dict
     [
         (
             {"process": {}},
-            "process.python: is missing; add it: Python of a virtual environment that has umbel and the packages "
-            "that the jobs import",
+            "process: has both or neither of python and container; give exactly one of the two",
         ),
         (
             {"process": {"python": "venv/bin/python"}},

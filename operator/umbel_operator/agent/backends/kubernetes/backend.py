@@ -156,6 +156,9 @@ class KubernetesBackend:
         labels = {**metadata["labels"], **({HUB: self.hub} if self.hub else {})}
         return {**obj, "metadata": {**metadata, "labels": labels}}
 
+    async def count_trials(self) -> int:
+        return await _translated(count_trial_pods(self._api, self._namespace, self._silo))
+
     async def watch(self, changed: Callable[[str], None]) -> None:
         await _gather([self._watch(kind, changed) for kind in (kube.DEPLOYMENT, kube.POD)])
 
@@ -243,6 +246,12 @@ async def _translated(call: Awaitable[T]) -> T:
             raise BackendError(UNREACHABLE, words, temporary=True) from None
         words = f"the silo's cluster refuses an object ({error.status} {error.reason}); the agent's log says why"
         raise BackendError(REFUSED, words, temporary=False) from None
+
+
+async def count_trial_pods(api: kube.Kube, namespace: str, silo: str) -> int:
+    """Returns how many pods of `umbel agent try` have not ended. Raises ApiError or AccessError."""
+    pods = await api.list(kube.POD, namespace, selector=f"{manifests.TRIAL_OF}={silo}")
+    return sum((pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed") for pod in pods)
 
 
 async def _gather(calls: list[Coroutine[Any, Any, T]]) -> list[T]:

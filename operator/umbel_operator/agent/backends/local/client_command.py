@@ -1,4 +1,4 @@
-"""The command line and the environment of a client that runs without a container. Pure."""
+"""The command line and the environment of a client that runs outside a cluster. Pure."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from umbel_operator.agent.managed_client import PRIVACY
 from umbel_operator.agent.resources import effective, whole_cpus
 from umbel_operator.agent.settings import eligibility
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.site_datasets import SiteDataset
 
 # A client gets only these of the agent's environment variables.
 KEPT = ("PATH", "HOME", "LANG")
@@ -32,10 +33,13 @@ def arguments(
     app_path: Sequence[str],
     grace: float,
     report: str = REPORT,
+    *,
+    reads_secrets: bool = True,
 ) -> list[str]:
     """Returns the arguments of ``umbel``. ``folder``, ``data``: the client's folder and its dataset, as the client
     sees them. ``grace``: seconds from TERM to KILL, most of which the client may use to send its work.
-    ``report``: the file in the folder to which the client reports the end of the job."""
+    ``report``: the file in the folder to which the client reports the end of the job. ``reads_secrets``: the client
+    itself reads the files of the dataset's `secretEnv`."""
     weight = site.datasets[client.dataset].weight
     options = {
         "--server": server.url,
@@ -54,8 +58,14 @@ def arguments(
     # Each option and its value are one word, because a value may begin with a dash.
     words = [f"{option}={value}" for option, value in options.items()]
     words += eligibility.arguments(site.eligibility)
-    words += [f"--secret-env={one.name}={one.file}" for one in site.datasets[client.dataset].secret_env]
+    if reads_secrets:
+        words += [f"--secret-env={secret}" for secret in secret_files(site.datasets[client.dataset])]
     return ["client", *words, *(f"--path={path}" for path in app_path)]
+
+
+def secret_files(dataset: SiteDataset) -> list[str]:
+    """Returns each secret variable as NAME=FILE."""
+    return [f"{variable.name}={variable.file}" for variable in dataset.secret_env]
 
 
 def fence(folder: Path, token: str) -> list[str]:
@@ -63,19 +73,24 @@ def fence(folder: Path, token: str) -> list[str]:
     return ["--while", str(folder / TOKEN), token]
 
 
-def python(program: str) -> list[str]:
+def python(program: str, module: str = "umbel") -> list[str]:
     """Runs Python with -P, so that it does not import modules from the folder in which it is started."""
-    return [program, "-P", "-m", "umbel"]
+    return [program, "-P", "-m", module]
 
 
 def environment(
     client: FederatedClient, site: SiteFile, given: Mapping[str, str], own: Mapping[str, str]
 ) -> dict[str, str]:
     """``own``: the agent's environment. ``given``: the site file's variables, to which the dataset's are added."""
-    threads = str(whole_cpus(effective(client, site.pods)["limits"]))
     kept = {name: own[name] for name in KEPT if name in own}
+    return {"PATH": PATH, **kept, **image_environment(client, site, given)}
+
+
+def image_environment(client: FederatedClient, site: SiteFile, given: Mapping[str, str]) -> dict[str, str]:
+    """Returns the `environment` without the variables that describe the machine, of which an image has its own."""
+    threads = str(whole_cpus(effective(client, site.pods)["limits"]))
     given = {**given, **site.datasets[client.dataset].env, **client_variables.of_job(client, site)}
-    return {"PATH": PATH, **kept, **dict.fromkeys(THREADS, threads), "PYTHONUNBUFFERED": "1", **given}
+    return {**dict.fromkeys(THREADS, threads), "PYTHONUNBUFFERED": "1", **given}
 
 
 def digest(*parts: object) -> str:

@@ -4,6 +4,8 @@
   agent.lock
   relay.port        and outlet.token, outlet.lock, outlet.log: if the clients connect through the outlet
   privacy/          the agent's signing key, and the ledgers
+  trials/           the folders of trials that run
+  alone/            the metrics of whole trials
   clients/<client>-<job's uid>/
     owner.json      the client and the job that the folder belongs to
     attempt.json    the last start of the client
@@ -13,6 +15,7 @@
     state/          private parameters, and in the end the final model
     report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     tmp/            /tmp and the home directory of a client in a container
+    container.json  what its container on this machine is started with, as long as that may exist
     client.log
 """
 
@@ -30,7 +33,6 @@ from pathlib import Path
 
 from umbel.client.sent_rounds import SO_FAR
 from umbel.common import failure, files
-from umbel.common.files import write_private
 from umbel.errors import UmbelError
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.federatedclient import JobReference
@@ -50,6 +52,8 @@ STATE_ID = f"{STATE}/umbel-state-id"  # is lost with the state
 KEY = "tls.key"
 CERTIFICATE = "tls.crt"
 AUTHORITIES = "ca.crt"
+TRIALS = "trials"
+TRIAL_LOCK = ".lock"  # the suffix of the file that is locked while a trial runs or waits
 READ_BYTES = 1 << 20
 LOG_BYTES = 16 << 20  # a larger log is moved aside, and a new one begins
 
@@ -138,6 +142,10 @@ class StateDirectory:
                 raise kept.fault
         return found
 
+    def running_trials(self) -> list[str]:
+        """Returns their names. Raises OSError."""
+        return [lock.stem for lock in (self.path / TRIALS).glob(f"*{TRIAL_LOCK}") if is_locked(lock)]
+
     def state_of(self, job: JobReference | None) -> Path | None:
         """Returns the state that a job has left, as it was seen last."""
         owners = {JobReference(k.owner.job, k.owner.job_namespace, k.owner.job_uid): k for k in self._seen.values()}
@@ -154,13 +162,24 @@ class StateDirectory:
             return ClientFolder(folder, owner, fault=error) if owner is not None else None
 
 
+def is_locked(path: Path) -> bool:
+    try:
+        with path.open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    except FileNotFoundError:
+        pass
+    return False
+
+
 def make(folder: Path, owner: Owner, key: bytes) -> None:
     """Creates the folder of a client with a key. Secrets of an earlier job are removed."""
     folder.mkdir(mode=0o700, exist_ok=True)
     for name in (TLS, STATE):
         (folder / name).mkdir(mode=0o700, exist_ok=True)
     remove_secrets(folder)
-    write_private(folder / TLS / KEY, key)
+    _write_private(folder / TLS / KEY, key)
     write(folder / OWNER, owner.text())
 
 
@@ -170,7 +189,16 @@ def mark_state(folder: Path) -> None:
 
 
 def write(path: Path, text: str) -> None:
-    write_private(path, text.encode())
+    _write_private(path, text.encode())
+
+
+def _write_private(path: Path, content: bytes) -> None:
+    """The file gets the owner of its folder: an agent that runs as root gives tls/ to its container's user."""
+    with files.replacing(path, mode=0o600) as file:
+        if os.geteuid() == 0 and path.parent.name == TLS:
+            folder = path.parent.stat()
+            os.fchown(file.fileno(), folder.st_uid, folder.st_gid)
+        file.write(content)
 
 
 def remove_secrets(folder: Path) -> None:

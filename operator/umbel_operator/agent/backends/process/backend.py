@@ -1,4 +1,4 @@
-"""Runs clients as processes on the agent's own machine."""
+"""Runs clients as processes or containers on the agent's own machine."""
 
 from __future__ import annotations
 
@@ -8,23 +8,33 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping
+from pathlib import Path
 
 from umbel_operator import logs
+from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.backends.container import engine, runner
+from umbel_operator.agent.backends.container.spec import SPEC
 from umbel_operator.agent.backends.local import actions
-from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, bound_log
+from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, bound_log, write
 from umbel_operator.agent.backends.local.disk_errors import translated
 from umbel_operator.agent.backends.local.records import Owner
 from umbel_operator.agent.backends.process import launcher
-from umbel_operator.agent.backends.process.process_client import ProcessClient, SignalProcess, StartProcess
+from umbel_operator.agent.backends.process.process_client import (
+    ProcessClient,
+    SignalProcess,
+    StartContainer,
+    StartProcess,
+)
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.plan import ClientPlan
 from umbel_operator.agent.settings.site import SiteFile
 
 POLL_SECONDS = 1.0
+ENGINE_UNUSABLE = "ContainerEngineUnusable"
 
 
 class ProcessBackend:
-    """The backend that runs each client as a plain process, which outlives the agent. This agent must hold
+    """The backend that runs each client as a process or a container that outlives the agent. The agent must hold
     ``directory``. ``outlet``: HOST:PORT of the agent's outlet, "" if clients connect to their servers themselves."""
 
     name = "process"
@@ -45,6 +55,10 @@ class ProcessBackend:
     async def known(self) -> set[str]:
         found = await asyncio.to_thread(self._all_folders)
         return {kept.owner.client for kept in found if not kept.owner.retained}
+
+    async def count_trials(self) -> int:
+        with translated():
+            return len(await asyncio.to_thread(self._directory.running_trials))
 
     async def watch(self, changed: Callable[[str], None]) -> None:
         before: dict[str, object] = {}
@@ -88,11 +102,31 @@ class ProcessBackend:
                     actions.record_start(folder, start)
                     self._children.append(launcher.start(folder, start.token, command, environment))
                     logs.info("started a client", name=folder.name)
-                case SignalProcess(folder, token, number):
-                    (launcher.kill if number is signal.SIGKILL else launcher.stop)(folder, token)
-                    logs.info("a client is told to end", name=folder.name, reason=number.name)
+                case StartContainer(folder, start, container):
+                    launcher.prepare(folder)
+                    actions.record_start(folder, start)
+                    write(folder / SPEC, container.text())
+                    # The engine needs the agent's environment. The container gets none of it.
+                    child = launcher.start(folder, start.token, runner.command(folder), self._agent_environment)
+                    self._children.append(child)
+                    logs.info("started a client in a container", name=folder.name)
+                case SignalProcess(folder, token, signal.SIGKILL):
+                    launcher.kill(folder, token)
+                    _remove_container(folder)
+                    logs.info("a client is told to end", name=folder.name, reason="SIGKILL")
+                case SignalProcess(folder, token):
+                    launcher.stop(folder, token)
+                    logs.info("a client is told to end", name=folder.name, reason="SIGTERM")
                 case _:
                     actions.do(action)
+
+
+def _remove_container(folder: Path) -> None:
+    try:
+        engine.remove_container(folder)
+    except engine.EngineError as error:
+        logs.warning("a container cannot be removed", name=folder.name, error=str(error))
+        raise BackendError(ENGINE_UNUSABLE, "the silo's container engine does not answer", temporary=True) from None
 
 
 def _sign(kept: ClientFolder) -> object:

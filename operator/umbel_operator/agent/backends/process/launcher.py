@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel_operator.agent.backends.container.spec import SPEC, STARTED
 from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.backends.local.directory import LOG, STATE, remove
 from umbel_operator.agent.backends.process import process_table
@@ -46,11 +47,13 @@ class Exit:
 @dataclass(frozen=True, slots=True)
 class ProcessState:
     """The observed state of a start. ``leader``: whether its shell is alive. ``alive``: whether any process of its
-    session is. ``exit``: how the client ended, if that was recorded."""
+    session is. ``exit``: how the client ended, if that was recorded. A container counts as alive as long as it may
+    exist. ``starting``: it has not begun to run yet."""
 
     leader: bool = False
     alive: bool = False
     exit: Exit | None = None
+    starting: bool = False
 
 
 def observe(folder: Path, token: str) -> ProcessState:
@@ -58,13 +61,17 @@ def observe(folder: Path, token: str) -> ProcessState:
     leader = _leader(folder, token)
     there = leader is not None and process_table.is_alive(leader)
     left = leader is not None and not there and bool(_members(leader, folder, token))
-    return ProcessState(there, there or left, _exit(folder))
+    return ProcessState(there, there or left or (folder / SPEC).exists(), _exit(folder), _is_starting(folder))
 
 
 def is_running(folder: Path, token: str) -> object:
     """Returns a value that changes when the client starts or ends. It is cheap enough to be read every second."""
     leader = _leader(folder, token)
-    return leader is not None and process_table.is_alive(leader), _exit(folder)
+    return leader is not None and process_table.is_alive(leader), _exit(folder), _is_starting(folder)
+
+
+def _is_starting(folder: Path) -> bool:
+    return (folder / SPEC).exists() and not (folder / STARTED).exists()
 
 
 def prepare(folder: Path) -> None:

@@ -11,6 +11,8 @@ from typing import Literal
 from umbel.common import exit_codes
 from umbel.common.failure import MEMORY
 from umbel_operator.agent import client_variables
+from umbel_operator.agent.backends.container import describe, spec
+from umbel_operator.agent.backends.container.spec import ContainerSpec
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
 from umbel_operator.agent.backends.local.directory import ClientFolder
@@ -30,9 +32,14 @@ PENDING = "Pending"
 CRASH_LOOP = "CrashLoopBackOff"
 REFUSED = "Refused"
 NOT_STARTED = "CreateContainerConfigError"
+IMAGE_PULL = "ImagePullBackOff"
 SHELL_EXITS = (126, 127)  # the shell's exit codes if the program is missing or cannot be run
 SETTLED_SECONDS = 10.0  # a restarted client counts as running once it has been alive this long
 STOP_LOOK_SECONDS = 0.5
+CONTAINER_FAULTS = {  # by the runner's exit code
+    spec.NOT_PULLED: (IMAGE_PULL, "the silo cannot pull the image; check that it is pushed, and the silo's login"),
+    spec.NOT_STARTED: (NOT_STARTED, "the silo's engine does not start the container; its log in the silo says why"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +53,15 @@ class StartProcess:
 
 
 @dataclass(frozen=True, slots=True)
+class StartContainer:
+    """An action that records the start, and then starts the runner of the client's container."""
+
+    folder: Path
+    start: ClientStart
+    container: ContainerSpec
+
+
+@dataclass(frozen=True, slots=True)
 class SignalProcess:
     """An action that sends TERM to the client alone, or KILL to it and everything that it has started."""
 
@@ -55,7 +71,7 @@ class SignalProcess:
 
 
 class ProcessClient(FolderClient):
-    """A `ManagedClient` that runs as a plain process.
+    """A `ManagedClient` that runs as a plain process, or in a container.
 
     ``states``: the observed state of each folder with a recorded start. ``environment``: the agent's environment.
     ``outlet``: as in `ProcessBackend`.
@@ -98,13 +114,10 @@ class ProcessClient(FolderClient):
         server = self._client.server or (own.start.server if own.start else None)
         if server is None or own.report is not None:
             return  # there is no server to connect to, or the job has ended
-        words = self._command(own, server)
-        environment = self._environment(self._agent_environment)
-        command = client_command.digest(words, self._environment({}))  # without the agent's environment
         client = self._client
         site = self._site
+        command = self._command_digest(own, server)
         as_what = client_command.start_digest(command, client, site)
-        environment = client_variables.gpu(client, site) | environment | client_variables.table(client, site)
         start = own.start
         if start is not None and (
             start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
@@ -113,7 +126,7 @@ class ProcessClient(FolderClient):
                 return
             start = None
         if start is None:
-            self._start(own, ClientStart(self._token(1), 1, self._now, server, as_what), words, environment, draft)
+            self._start(own, ClientStart(self._token(1), 1, self._now, server, as_what), draft)
             return
         state = self._state(own)
         if state.leader:
@@ -129,7 +142,7 @@ class ProcessClient(FolderClient):
         number = start.number + 1
         code = state.exit.code if state.exit else None
         following = ClientStart(self._token(number), number, self._now, server, as_what, due.failures, code)
-        self._start(own, following, words, environment, draft)
+        self._start(own, following, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
         own = self._own
@@ -142,16 +155,20 @@ class ProcessClient(FolderClient):
         if start.stopping is not None:
             return not_ready(PENDING, "the client is being restarted with its new settings")
         state = self._state(own)
+        if state.leader and state.starting and not start.failures:
+            return not_ready(PENDING, "the client's image is being pulled, or its container started")
         if state.leader:
             alive = self._now - start.started
-            if not start.failures or start.last is None or alive >= SETTLED_SECONDS:
+            if not start.failures or start.last is None or (alive >= SETTLED_SECONDS and not state.starting):
                 return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
-            return replace(self._ended(start.last), again=max(0.5, SETTLED_SECONDS - alive))
+            return replace(self._ended(start.last), again=max(1.0 if state.starting else 0.5, SETTLED_SECONDS - alive))
         return self._ended(state.exit.code if state.exit else None)
 
     # ---- pieces
 
     def _ended(self, code: int | None) -> Diagnosis:
+        if self._process.container is not None and code in CONTAINER_FAULTS:
+            return not_ready(*CONTAINER_FAULTS[code])
         return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _end_diagnosis(code)
 
     def _alive(self, kept: ClientFolder) -> bool:
@@ -182,19 +199,31 @@ class ProcessClient(FolderClient):
         code, ended = (state.exit.code, state.exit.at) if state.exit else (None, start.started)
         return restarts.next_start(start, code, min(ended, self._now))
 
-    def _start(
-        self,
-        own: ClientFolder,
-        start: ClientStart,
-        words: Sequence[str],
-        environment: Mapping[str, str],
-        draft: Draft,
-    ) -> None:
+    def _start(self, own: ClientFolder, start: ClientStart, draft: Draft) -> None:
         if own.start is None:
             self._begin(own, self._now, draft)
-        whole = (*words, *client_command.fence(own.folder, start.token))
-        draft.actions.append(StartProcess(own.folder, start, whole, environment))
+        undigested = client_variables.table(self._client, self._site) | client_variables.compare_code(self._site)
+        if self._process.container is not None:
+            container = self._container(own, start.server)
+            container = replace(container, environment={**container.environment, **undigested})
+            draft.actions.append(StartContainer(own.folder, start, container))
+        else:
+            command = (*self._command(own, start.server), *client_command.fence(own.folder, start.token))
+            environment = client_variables.gpu(self._client, self._site) | self._environment(self._agent_environment)
+            draft.actions.append(StartProcess(own.folder, start, command, environment | undigested))
         draft.look_again(0.0)
+
+    def _command_digest(self, own: ClientFolder, server: ServerAddress) -> str:
+        """Leaves out the agent's environment, and the table's settings, which have a digest of their own."""
+        if self._process.container is not None:
+            return client_command.digest(self._container(own, server).text())
+        return client_command.digest(self._command(own, server), self._environment({}))
+
+    def _container(self, own: ClientFolder, server: ServerAddress) -> ContainerSpec:
+        return describe.describe_client(self._client, self._site, own.folder, self._routed(server), self.earlier_state)
+
+    def _routed(self, server: ServerAddress) -> ServerAddress:
+        return through_outlet(server, self._outlet) if self._outlet else server
 
     def _token(self, number: int) -> str:
         return f"{short_hash(self._client.job.uid, self._client.name, repr(self._now))}-{number}"
@@ -202,11 +231,10 @@ class ProcessClient(FolderClient):
     def _command(self, own: ClientFolder, server: ServerAddress) -> list[str]:
         data = self._site.datasets[self._client.dataset].path
         process = self._process
-        server = through_outlet(server, self._outlet) if self._outlet else server
         words = client_command.arguments(
-            self._client, self._site, server, own.folder, data, process.app_path, process.grace_seconds
+            self._client, self._site, self._routed(server), own.folder, data, process.app_path, process.grace_seconds
         )
-        return [*client_command.python(process.python), *words]
+        return [*client_command.python(process.python or ""), *words]
 
     def _environment(self, own: Mapping[str, str]) -> dict[str, str]:
         given = {**self._process.environment, **client_variables.earlier_state(self._client, self.earlier_state)}

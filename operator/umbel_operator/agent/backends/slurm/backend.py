@@ -88,6 +88,10 @@ class SlurmBackend:
         found = await asyncio.to_thread(self._all_folders)
         return {kept.owner.client for kept in found if not kept.owner.retained}
 
+    async def count_trials(self) -> int:
+        with translated():
+            return len(await asyncio.to_thread(self._directory.running_trials))
+
     async def watch(self, changed: Callable[[str], None]) -> None:
         before: dict[str, object] = {}
         while True:

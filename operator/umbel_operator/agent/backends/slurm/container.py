@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from umbel_operator.agent.backends.container.mounts import dataset_mounts
 from umbel_operator.agent.backends.local.directory import STATE, TLS, TMP
 from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_in_container
 from umbel_operator.agent.settings.slurm import SlurmSettings
@@ -46,7 +47,7 @@ def container_environment(
 def command(
     slurm: SlurmSettings, image: str, options: Iterable[str], words: Iterable[str], prefixes: Sequence[str]
 ) -> list[str]:
-    """Returns the command that runs ``umbel`` with ``words`` in the container. ``options``: those of Apptainer that
+    """Returns the command that runs ``words`` in the container. ``options``: those of Apptainer that
     come before the site's own."""
     container = slurm.container
     assert container is not None
@@ -56,7 +57,7 @@ def command(
         *options,
         *container.options,
         container.images.get(image, f"docker://{image}"),
-        *("umbel", *words),
+        *words,
     ]
 
 
@@ -92,11 +93,8 @@ def binds(slurm: SlurmSettings, folder: Path, dataset: SiteDataset, *, first: bo
     else:
         yield f"{folder}:{folder}:ro"
         yield f"{folder / STATE}:{folder / STATE}"
-    if dataset.path is not None:
-        for place in dict.fromkeys((DATA, data_path(dataset.path, first=first))):
-            yield f"{dataset.path}:{place}:ro"
-    for volume in dataset.volumes:
-        yield f"{volume.path}:{volume.mount_path}:{'ro' if volume.read_only else 'rw'}"
+    for mount in dataset_mounts(dataset, dataset.path and data_path(dataset.path, first=first)):
+        yield f"{mount.source}:{mount.target}:{'ro' if mount.read_only else 'rw'}"
     for variable in dataset.secret_env:
         yield f"{variable.file}:{variable.file}:ro"
     for path in slurm.app_path:

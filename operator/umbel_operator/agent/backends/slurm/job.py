@@ -28,7 +28,7 @@ class SlurmJob:
     """The batch job of one client: its options and its script.
 
     ``outlet``: HOST:PORT through which the client reaches the server, "" if it has a route. ``first``: build the job as
-    the first release did, which `digest` needs.
+    the first release did, which `digest` needs. ``module``: a Python module that runs in place of the client.
     """
 
     client: FederatedClient
@@ -40,6 +40,7 @@ class SlurmJob:
     outlet: str = ""
     first: bool = False
     earlier_state: Path | None = None
+    module: str = ""
 
     def script(self, token: str) -> str:
         """Returns the batch script. It ends at once if another start of the client is wanted by now. srun starts the
@@ -125,11 +126,11 @@ class SlurmJob:
         given |= client_variables.earlier_state(self.client, self.earlier_state)
         if not self.first:
             given = client_variables.gpu(self.client, self.site) | container.workdir_source(self.slurm) | given
-            given |= client_variables.table(self.client, self.site)
+            given |= client_variables.compare_code(self.site) | client_variables.table(self.client, self.site)
         plain = client_command.environment(self.client, self.site, given, self.environment)
         return plain if self.slurm.container is None else container.container_environment(plain, given, self._prefixes)
 
-    def _command(self, token: str) -> list[str]:
+    def _client_arguments(self, token: str) -> list[str]:
         slurm = self.slurm
         path = self.site.datasets[self.client.dataset].path
         data = path if slurm.container is None or path is None else container.data_path(path, first=self.first)
@@ -141,10 +142,19 @@ class SlurmJob:
         )
         words += client_command.fence(self.folder, token)
         words += [f"--rank-host={slurm.rank_host}"] if slurm.rank_host is not None else []
+        return words
+
+    def _command(self, token: str) -> list[str]:
+        slurm = self.slurm
+        if self.module:
+            words = client_command.python(slurm.python or "python3", self.module)
+        else:
+            program = client_command.python(slurm.python) if slurm.python else ["umbel"]
+            words = [*program, *self._client_arguments(token)]
         if slurm.container is not None:
             binds = container.binds(slurm, self.folder, self.site.datasets[self.client.dataset], first=self.first)
             options = [f"--bind={bind}" for bind in binds]
             options += [f"--bind={self.earlier_state}:{self.earlier_state}:ro"] if self.earlier_state else []
             options = options if self.first else [*container.writable(slurm, self.folder), *options]
             return container.command(slurm, self.client.image, options, words, self._prefixes)
-        return [*client_command.python(slurm.python or ""), *words]
+        return words

@@ -1,0 +1,13 @@
+"""Runs a job's image on the agent's own machine, with podman, Docker or Apptainer.
+
+The process backend starts a runner in place of the client. The runner starts the container, which has no network, and
+carries its connections to the job's server.
+
+spec          all that a runner needs to know, and the files that it keeps in the client's folder
+describe      makes the spec from the site file and the job: pure
+mounts        what a container sees of a dataset, also on Slurm: pure
+command_line  the engines' options: pure
+engine        calls the engine: its abilities, images, and leftover containers
+relay         carries connections out of a container
+runner        the process that does all this for one container
+"""

@@ -1,0 +1,101 @@
+"""Describes the container of a job in this silo. It gets what the job's pod would get. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.wire import proxies
+from umbel_operator.agent import client_variables
+from umbel_operator.agent.allocation import ANY_GPU, allocation, pod_resources
+from umbel_operator.agent.backends.container.command_line import opens_network
+from umbel_operator.agent.backends.container.mounts import dataset_mounts
+from umbel_operator.agent.backends.container.spec import RELAY, ContainerSpec, Mount, Route
+from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.backends.local.directory import STATE, STATE_REPORT, TLS, TMP
+from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
+from umbel_operator.agent.outlet import routes
+from umbel_operator.agent.settings import site_datasets
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.quantity import parse
+
+INSIDE = Path("/run/umbel")  # has the folders tls and state, as the client's folder on the machine does
+PROXY_VARIABLES = (*proxies.VARIABLES, "no_proxy", "NO_PROXY")
+
+
+def data_path(client: FederatedClient, site: SiteFile) -> str | None:
+    """Returns `ctx.dataset.path`."""
+    path = site.datasets[client.dataset].path
+    return None if path is None else site_datasets.path_in_container(path)
+
+
+def describe_container(client: FederatedClient, site: SiteFile, folder: Path, command: Sequence[str]) -> ContainerSpec:
+    """Returns a container that runs ``command`` on the job's dataset. It can write only to the state
+    and to /tmp, which are in ``folder``. It has neither a key nor a route."""
+    process = site.process
+    assert process is not None
+    assert process.container is not None
+    dataset = site.datasets[client.dataset]
+    limits = pod_resources(client, site.pods)["limits"]
+    gpus = {name: int(parse(amount)) for name, amount in limits.items() if ANY_GPU.fullmatch(name) and parse(amount)}
+    variables = {"HOME": site_datasets.TMP, **client_variables.gpu(client, site), **process.environment}
+    return ContainerSpec(
+        program=process.container.program,
+        image=process.container.images.get(client.image, client.image),
+        command=tuple(command),
+        environment=client_command.image_environment(client, site, variables),
+        secrets={variable.name: str(variable.file) for variable in dataset.secret_env},
+        mounts=(
+            Mount(str(folder / STATE), str(INSIDE / STATE), read_only=False),
+            Mount(str(folder / TMP), site_datasets.TMP, read_only=False),
+            *dataset_mounts(dataset, data_path(client, site)),
+            *(Mount(path, path) for path in process.app_path),
+        ),
+        options=process.container.options,
+        labels=client.labels,
+        cpus=float(parse(limits.get("cpu", "0"))),
+        memory=int(parse(limits.get("memory", "0"))),
+        gpus=gpus,
+    )
+
+
+def describe_client(
+    client: FederatedClient, site: SiteFile, folder: Path, server: ServerAddress, earlier_state: Path | None
+) -> ContainerSpec:
+    """``earlier_state``: that of the job which this one continues."""
+    process = site.process
+    assert process is not None
+    at_relay = routes.through_outlet(server, RELAY)
+    arguments = client_command.arguments(
+        client,
+        site,
+        at_relay,
+        INSIDE,
+        data_path(client, site),
+        process.app_path,
+        process.grace_seconds,
+        STATE_REPORT,
+        reads_secrets=False,
+    )
+    ranks = allocation(client, site.pods).tasks
+    if ranks > 1:
+        arguments.append(f"--ranks={ranks}")
+    spec = describe_container(client, site, folder, ["umbel", *arguments])
+
+    mounts = [*spec.mounts, Mount(str(folder / TLS), str(INSIDE / TLS))]
+    environment = dict(spec.environment)
+    if earlier_state is not None:
+        mounts.append(Mount(str(earlier_state), site_datasets.EARLIER))
+        environment |= client_variables.earlier_state(client, site_datasets.EARLIER)
+
+    # The relay uses the proxy. Code without a network has no use for the proxy's password.
+    proxy_variables = {name: environment[name] for name in PROXY_VARIABLES if name in environment}
+    if not opens_network(spec.options):
+        environment = {name: value for name, value in environment.items() if name not in proxy_variables}
+    return replace(spec, mounts=tuple(mounts), environment=environment, route=_route_to(server, proxy_variables))
+
+
+def _route_to(server: ServerAddress, proxy_variables: Mapping[str, str]) -> Route | None:
+    address = routes.address(server)
+    return None if address is None else Route(address.host, address.port, server.name, proxy_variables)

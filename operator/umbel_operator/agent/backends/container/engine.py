@@ -1,0 +1,143 @@
+"""Calls a container engine, with the environment of this process, and so with the engine's own login."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from umbel.errors import UmbelError
+from umbel_operator.agent.backends.container import command_line
+from umbel_operator.agent.backends.container.command_line import LABEL, Abilities, User
+from umbel_operator.agent.backends.container.spec import SPEC, STARTED, ContainerSpec
+from umbel_operator.names import short_hash
+
+FIELD = "process.container.program"
+IMAGE_USER = 65532  # as in a pod
+LIMITS = ("cpu", "memory")
+ANSWER_SECONDS = 120.0
+
+
+class EngineError(UmbelError):
+    """The engine is missing, or refuses. The message is one line for the silo's administrator."""
+
+
+def container_user() -> User:
+    """Returns the agent's own user, unless that is root."""
+    groups = tuple(sorted(set(os.getgroups()) - {0, os.getegid()}))
+    if os.geteuid() == 0:
+        return User(IMAGE_USER, IMAGE_USER, groups)
+    return User(os.geteuid(), os.getegid(), groups)
+
+
+def identifier_of(folder: Path) -> str:
+    """Returns the value of the label that only this folder's container has."""
+    return short_hash(str(folder))
+
+
+def require_program(program: str) -> None:
+    """Raises EngineError."""
+    if shutil.which(program) is None:
+        raise EngineError(f"{FIELD}: {program} cannot be run here; install it, or give its absolute path")
+
+
+def ask_abilities(program: str) -> Abilities:
+    """Raises EngineError."""
+    require_program(program)
+    if command_line.kind_of(program) == "apptainer":
+        if os.geteuid() == 0:
+            raise EngineError(f"{FIELD}: Apptainer would run a job's code as root; run the agent as an ordinary user")
+        _call(program, "--version")
+        return Abilities("apptainer", rootless=True)
+    try:
+        return _read_abilities(program, json.loads(_call(program, "info", "--format={{json .}}")))
+    except (ValueError, KeyError, TypeError):
+        raise EngineError(f"{FIELD}: `{program} info` answers as neither podman nor Docker does") from None
+
+
+def _read_abilities(program: str, info: Mapping[str, Any]) -> Abilities:
+    if "host" in info:  # podman, which some distributions also install under the name docker
+        host = info["host"]
+        rootless = host["security"]["rootless"]
+        can_limit = not rootless or host["cgroupVersion"] == "v2"
+        limits = set(LIMITS).intersection(host["cgroupControllers"] or ()) if can_limit else set()
+        return Abilities("podman", rootless, frozenset(limits), not rootless or host["ociRuntime"]["name"] == "crun")
+    if info.get("ServerErrors"):
+        raise _refusal(program, info["ServerErrors"][0])
+    if "name=rootless" in (info["SecurityOptions"] or ()):
+        raise EngineError(f"{FIELD}: in rootless Docker, only a container's root can use your files; use podman")
+    supported = {"cpu": info["CpuCfsQuota"], "memory": info["MemoryLimit"]}
+    return Abilities("docker", limits=frozenset(name for name, works in supported.items() if works))
+
+
+def pull_command(spec: ContainerSpec, engine: Abilities) -> Sequence[str]:
+    """Returns the command that fetches the image; nothing if the engine has it."""
+    if engine.kind == "apptainer":
+        # `apptainer pull` would write a second copy beside the one in its cache.
+        return () if spec.image.startswith("/") else command_line.apptainer_probe(spec, engine)
+    try:
+        _call(spec.program, "image", "inspect", "--", spec.image)
+    except EngineError:
+        return spec.program, "pull", "--", spec.image
+    return ()
+
+
+def with_tried_limits(spec: ContainerSpec, engine: Abilities) -> Abilities:
+    """Apptainer does not say whether it can limit a container for this user, which takes cgroups v2 and a session of
+    systemd. So each limit is tried, once the image is there."""
+    if engine.kind != "apptainer":
+        return engine
+    working = set()
+    for name in LIMITS:
+        with contextlib.suppress(EngineError):
+            _call(*command_line.apptainer_probe(spec, replace(engine, limits=frozenset([name]))))
+            working.add(name)
+    return replace(engine, limits=frozenset(working))
+
+
+def remove_container(folder: Path) -> None:
+    """Removes the folder's container, if it has one, and then its spec. Raises EngineError or OSError.
+
+    A container of podman or Docker outlives the command that has started it. One of Apptainer is that command's child.
+    """
+    try:
+        program = ContainerSpec.read(folder).program
+    except FileNotFoundError:
+        return
+    if command_line.kind_of(program) != "apptainer" and shutil.which(program):
+        listing = ("ps", "--all", "--quiet", f"--filter=label={LABEL}={identifier_of(folder)}")
+        containers = _call(program, *listing).split()
+        if containers:
+            # podman's `rm --force` would first wait ten seconds. Either call fails if `--rm` has been faster.
+            _call(program, "kill", *containers, check=False)
+            _call(program, "rm", "--force", "--volumes", *containers, check=False)
+            if _call(program, *listing).split():
+                raise _refusal(program, f"the container {containers[0]} is still there after `rm --force`")
+    for name in (STARTED, SPEC):
+        (folder / name).unlink(missing_ok=True)
+
+
+def _call(program: str, *arguments: str, check: bool = True) -> str:
+    """Returns the output. Raises EngineError."""
+    try:
+        done = subprocess.run(
+            [program, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=ANSWER_SECONDS
+        )
+    except subprocess.TimeoutExpired:
+        raise _refusal(program, f"no answer in {ANSWER_SECONDS:g} s") from None
+    except OSError as error:
+        raise _refusal(program, str(error.strerror)) from None
+    if check and done.returncode:
+        lines = done.stderr.strip().splitlines()
+        raise _refusal(program, lines[-1] if lines else f"exit code {done.returncode}")
+    return done.stdout
+
+
+def _refusal(program: str, cause: str) -> EngineError:
+    return EngineError(f"{FIELD}: {program} does not work for the agent's user ({cause}); mend its installation")

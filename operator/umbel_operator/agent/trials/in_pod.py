@@ -1,0 +1,142 @@
+"""Runs a trial as a pod that may make no connection, with the administrator's own rights in the silo's cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+
+from umbel.common import exit_codes, trial_messages
+from umbel.errors import CliError
+from umbel_operator import kube, names
+from umbel_operator.agent import client_variables
+from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests, path_check
+from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods
+from umbel_operator.agent.backends.kubernetes.manifests import TRIAL, TRIAL_OF, Object
+from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.federatedclient import CLIENT, SILO, ServerAddress
+from umbel_operator.agent.settings.site_datasets import STATE
+from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
+
+AGENTS = "app.kubernetes.io/name=umbel-agent"
+CONTAINER = "client"
+
+
+async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
+    """Returns the exit code. Raises CliError, ApiError or AccessError."""
+    name = trial.client.name
+    silo = trial.site.silo
+
+    async def count_others() -> int:
+        deployments = await api.list(kube.DEPLOYMENT, namespace, selector=f"{SILO}={silo},{CLIENT}")
+        running = sum(bool(deployment["spec"]["replicas"]) for deployment in deployments)
+        return running + await count_trial_pods(api, namespace, silo)
+
+    pod = trial_pod(trial, namespace, await _agent_image(api, namespace))
+    await trial.wait_for_turn(count_others)
+    try:
+        await api.create(no_connections(name, namespace))
+        uid = (await api.create(pod))["metadata"]["uid"]
+        # If this command is killed, the policy still goes when somebody deletes the pod, and no sooner.
+        owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid}
+        await api.patch(kube.NETWORK_POLICY, name, namespace, {"metadata": {"ownerReferences": [owner]}})
+        return await _follow(trial, api, namespace)
+    finally:
+        await api.delete(kube.POD, name, namespace, grace_seconds=1)
+        while await api.get(kube.POD, name, namespace) is not None:  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_SECONDS)
+        await api.delete(kube.NETWORK_POLICY, name, namespace)
+
+
+def trial_pod(trial: Trial, namespace: str, agent_image: path_check.AgentImage | None) -> Object:
+    """Returns the pod that the job's client would get, with another command, without a key, and with a state that goes
+    with the pod. It lacks a client's labels, so neither the agent nor the outlet takes it for one."""
+    client = trial.client
+    site = trial.site
+    deployment = manifests.deployment(replace(client, terms=""), site, namespace, ServerAddress("", ""), 1)
+    template = path_check.with_path_check(deployment, agent_image)["spec"]["template"]
+    pod = template["spec"]
+    (container,) = pod["containers"]
+    variables = trial.variables(data=datasets.data_path(site.datasets[client.dataset]), state=STATE)
+    variables |= client_variables.gpu(client, site)
+    container["env"] += [{"name": name, "value": value} for name, value in variables.items()]
+    container["command"] = client_command.python("python3", trial_messages.MODULE)
+    del container["args"]
+    container["volumeMounts"] = [mount for mount in container["volumeMounts"] if mount["name"] != "tls"]
+    volumes = [volume for volume in pod["volumes"] if volume["name"] not in ("tls", "state")]
+    pod |= {"volumes": [*volumes, {"name": "state", "emptyDir": {}}], "restartPolicy": "Never"}
+    pod["activeDeadlineSeconds"] = client.deadline
+    labels = {**site.pods.labels, names.MANAGED_BY: "umbel", TRIAL_OF: site.silo, TRIAL: client.name}
+    metadata = {**template["metadata"], "name": client.name, "namespace": namespace, "labels": labels}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod}
+
+
+def no_connections(name: str, namespace: str) -> Object:
+    return {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "NetworkPolicy",
+        "metadata": {"name": name, "namespace": namespace, "labels": {names.MANAGED_BY: "umbel", TRIAL: name}},
+        "spec": {"podSelector": {"matchLabels": {TRIAL: name}}, "policyTypes": ["Ingress", "Egress"]},
+    }
+
+
+async def _agent_image(api: kube.Kube, namespace: str) -> path_check.AgentImage | None:
+    """Returns the image with which the chart's agent checks that a `subPath` exists."""
+    for deployment in await api.list(kube.DEPLOYMENT, namespace, selector=AGENTS):
+        variables = deployment["spec"]["template"]["spec"]["containers"][0].get("env") or ()
+        return path_check.AgentImage.of({variable["name"]: variable.get("value", "") for variable in variables})
+    return None
+
+
+async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
+    """Shows the pod's output until it has ended. It asks again and again, since a stream would not last for hours."""
+    name = trial.client.name
+    shown: list[bytes] = []  # the last answer, each line with its time
+    told = ""
+    while True:
+        pod = await api.get(kube.POD, name, namespace)
+        if pod is None:
+            raise CliError(f"the trial's pod {name} was deleted; try again")
+        status = pod.get("status") or {}
+        states = {each["name"]: each.get("state") for each in status.get("containerStatuses") or ()}
+        state = states.get(CONTAINER) or {}
+        if "running" in state or "terminated" in state:
+            shown = await _show_new_lines(trial, api, namespace, shown)
+        if "terminated" in state:
+            return int(state["terminated"]["exitCode"])
+        if status.get("phase") == "Failed":
+            trial.tell(f"the trial's pod has failed: {_why_failed(status)}")
+            return exit_codes.FAILED
+        waiting = _why_waiting(trial, status, state)
+        if waiting and waiting != told:
+            trial.tell(f"the trial's pod waits: {waiting}")
+            told = waiting
+        await asyncio.sleep(LOOK_SECONDS)
+
+
+async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: list[bytes]) -> list[bytes]:
+    """Kubernetes answers from the beginning of a second, so some lines come twice."""
+    since = before[-1][:19].decode() + "Z" if before else ""
+    lines = (await api.log(trial.client.name, CONTAINER, namespace, since)).split(b"\n")[:-1]
+    known = set(before)
+    for line in lines:
+        if line not in known:
+            trial.show(line.partition(b" ")[2] + b"\n")
+    return lines or before
+
+
+def _why_failed(status: Object) -> str:
+    checks = (each.get("state", {}).get("terminated", {}) for each in status.get("initContainerStatuses") or ())
+    return str(next((check["message"].strip() for check in checks if "message" in check), status.get("message", "")))
+
+
+def _why_waiting(trial: Trial, status: Object, state: Object) -> str:
+    """Raises CliError if waiting will not help."""
+    waiting = state.get("waiting") or {}
+    if waiting.get("reason") in diagnosis.PULLING:
+        remedy = "the job's author has to push it, or you have to set pods.imagePullSecrets"
+        raise CliError(f"the image {trial.client.image} cannot be pulled; {remedy}")
+    if waiting.get("reason") in diagnosis.CONFIGURING:
+        raise CliError(f"the trial's pod cannot start: {json.dumps(waiting.get('message'))}; correct the site file")
+    unscheduled = (each for each in status.get("conditions") or () if each["type"] == "PodScheduled")
+    return next((str(each.get("message", "")) for each in unscheduled if each["status"] == "False"), "")

@@ -1,0 +1,103 @@
+"""Runs a trial as a Slurm job, with the options and the environment of a client's job."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from pathlib import Path
+
+from umbel.common import exit_codes, trial_messages
+from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.backends.local.directory import LOG, STATE, TOKEN, write
+from umbel_operator.agent.backends.slurm import container
+from umbel_operator.agent.backends.slurm.job import SlurmJob
+from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob, BatchScheduler, Unavailable
+from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, job_status
+from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
+
+QUEUE_SECONDS = 5.0  # between two calls of squeue, unless the site allows more
+CANCEL_SECONDS = 60.0  # Slurm kills a cancelled job after 30 s
+
+
+async def run_on_slurm(trial: Trial, folder: Path, scheduler: BatchScheduler) -> int:
+    """Returns the exit code. Raises BatchError or OSError."""
+    name = f"umbel-{trial.client.name}"
+    job = _batch_job(trial, folder)
+    write(folder / TOKEN, name)
+    write(folder / LOG, "")
+    try:
+        number = await scheduler.submit(job.script(name), job.options(name, "umbel trial"))
+        trial.tell(f"submitted as Slurm job {number}")
+        return await _follow(trial, folder / LOG, scheduler, name, min(QUEUE_SECONDS, job.slurm.poll_seconds))
+    finally:
+        await _cancel(scheduler, name)
+
+
+def _batch_job(trial: Trial, folder: Path) -> SlurmJob:
+    slurm = trial.site.slurm
+    assert slurm is not None
+    dataset = trial.site.datasets[trial.client.dataset]
+    data = dataset.path if slurm.container is None or dataset.path is None else container.data_path(dataset.path)
+    variables = trial.variables(
+        data=data, state=str(folder / STATE), paths=slurm.app_path, secret_env=client_command.secret_files(dataset)
+    )
+    slurm = slurm.model_copy(update={"environment": {**slurm.environment, **variables}})
+    no_server = ServerAddress("", "")
+    return SlurmJob(trial.client, trial.site, slurm, no_server, folder, os.environ, module=trial_messages.MODULE)
+
+
+async def _follow(trial: Trial, log: Path, scheduler: BatchScheduler, name: str, poll_seconds: float) -> int:
+    """Shows the job's output until it has ended."""
+    shown_bytes = 0
+    asked = 0.0
+    code: int | None = None
+    while code is None:
+        await asyncio.sleep(LOOK_SECONDS)
+        if time.monotonic() - asked >= poll_seconds:
+            asked = time.monotonic()
+            code = await _exit_code(trial, scheduler, name)
+        output = await asyncio.to_thread(_read_from, log, shown_bytes)
+        shown_bytes += len(output)
+        trial.show(output)
+    return code
+
+
+def _read_from(log: Path, offset: int) -> bytes:
+    """Opens the file anew, because only then does NFS show what another node has written."""
+    with log.open("rb") as file:
+        file.seek(offset)
+        return file.read()
+
+
+async def _exit_code(trial: Trial, scheduler: BatchScheduler, name: str) -> int | None:
+    """Returns None while the job has not ended, or Slurm does not answer."""
+    try:
+        job = await _find(scheduler, name)
+    except Unavailable:
+        return None
+    if job is None:  # Slurm has forgotten it, so only its output tells how it has ended
+        return exit_codes.DONE
+    if job_status(job).phase is not JobPhase.ENDED:
+        return None
+    if job.state not in ("COMPLETED", "FAILED"):
+        trial.tell(f"Slurm has ended the job as {job.state}")
+    return job.exit_code or (exit_codes.DONE if job.state == "COMPLETED" else exit_codes.FAILED)
+
+
+async def _cancel(scheduler: BatchScheduler, name: str) -> None:
+    """Finds the job by its name, since an interrupted submission returns no id. Waits until it writes no more files."""
+    end = time.monotonic() + CANCEL_SECONDS
+    is_cancelled = False
+    while (job := await _find(scheduler, name)) and job_status(job).phase is not JobPhase.ENDED:
+        if time.monotonic() > end:
+            return
+        if not is_cancelled:
+            await scheduler.cancel(job.id)
+            is_cancelled = True
+        await asyncio.sleep(LOOK_SECONDS)
+
+
+async def _find(scheduler: BatchScheduler, name: str) -> BatchJob | None:
+    return next((job for job in await scheduler.queue() if job.name == name), None)

@@ -1,0 +1,66 @@
+"""Checks what containers on the agent's machine need: an engine that works, and files that their user can read."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+
+from umbel_operator.agent.backends.container import engine
+from umbel_operator.agent.backends.container.command_line import Abilities, User
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.site_datasets import SiteDataset
+
+ACL = "system.posix_acl_access"
+
+
+def check_containers(site: SiteFile) -> list[tuple[str, str]]:
+    """Returns what was checked, each with its fault or ""."""
+    assert site.container is not None
+    program = site.container.program
+    try:
+        abilities = engine.ask_abilities(program)
+    except engine.EngineError as error:
+        return [(engine.FIELD, str(error).removeprefix(f"{engine.FIELD}: "))]
+    unlimited = " or ".join(name for name in engine.LIMITS if name not in abilities.limits)
+    remark = f" ({program} cannot limit {unlimited} for this user)" if unlimited else ""
+    if abilities.kind == "apptainer":
+        remark = " (a client's log says whether Apptainer can limit its cpu and memory)"
+    looks = [(engine.FIELD + remark, "")]
+    for name, dataset in site.datasets.items():
+        if dataset.path or dataset.volumes or dataset.secret_env:
+            looks.append((f"the files of dataset {name}", dataset_fault(dataset, abilities)))
+    return looks
+
+
+def dataset_fault(dataset: SiteDataset, abilities: Abilities) -> str:
+    """Returns why a container cannot use the dataset, or "". The files inside a folder are not checked."""
+    user = engine.container_user()
+    if not abilities.keeps_groups:
+        user = User(user.uid, user.gid)
+    mounted = list(filter(None, (dataset.path, *(volume.path for volume in dataset.volumes))))
+    for path in (*mounted, *(str(variable.file) for variable in dataset.secret_env)):
+        if not os.access(path, os.R_OK):
+            return f"{path} is missing, or cannot be read; correct the site file, or the permissions"
+        if path in mounted and not _permits_reading(path, user):
+            remedy = f"allow it, as by `setfacl -R -m u:{user.uid}:rX {path}`"
+            return f"{path} cannot be read by the container's user, {user.uid}; {remedy}"
+    return ""
+
+
+def _permits_reading(path: str, user: User) -> bool:
+    """A file with an access control list gets the benefit of the doubt."""
+    status = os.stat(path)
+    needed = stat.S_IROTH | (stat.S_IXOTH if stat.S_ISDIR(status.st_mode) else 0)
+    if status.st_uid == user.uid:
+        needed <<= 6
+    elif status.st_gid in (user.gid, *user.groups):
+        needed <<= 3
+    return status.st_mode & needed == needed or _has_acl(path)
+
+
+def _has_acl(path: str) -> bool:
+    try:
+        return sys.platform == "linux" and ACL in os.listxattr(path)
+    except OSError:
+        return False

@@ -1,0 +1,223 @@
+"""``umbel agent try``: runs this silo's part of a job alone, on its own data."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import secrets
+import signal
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from umbel.common import exit_codes, trial_messages
+from umbel.common.trial_messages import TrialRequest
+from umbel.errors import CliError
+from umbel.job import FederatedJob, load
+from umbel_operator.agent.allocation import NODES, TASKS, allocation
+from umbel_operator.agent.approvals.request import client_of
+from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.backends import selection
+from umbel_operator.agent.backends.container import engine, spec
+from umbel_operator.agent.backends.local.directory import StateDirectory
+from umbel_operator.agent.backends.slurm.scheduler.base import BatchError
+from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
+from umbel_operator.agent.federatedclient import FederatedClient
+from umbel_operator.agent.policy import TO_BE_ASKED, decide
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.trials import on_machine
+from umbel_operator.agent.trials.folders import trial_folder
+from umbel_operator.agent.trials.in_pod import run_in_pod
+from umbel_operator.agent.trials.on_slurm import run_on_slurm
+from umbel_operator.agent.trials.results import AloneResult, TrainedAlone
+from umbel_operator.agent.trials.trial import Trial
+from umbel_operator.agent.upkeep.containers import dataset_fault
+from umbel_operator.cli.at_silo.agent_audit import record_store, user_name
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_if_selected, request_in
+from umbel_operator.cli.at_silo.stored_approvals import now
+
+RESULT = trial_messages.RESULT.encode()
+TOO_OLD = f"No module named {trial_messages.MODULE}".encode()
+LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a carriage return
+
+
+@click.command("try")
+@click.argument("manifest", type=click.Path(path_type=Path))
+@click.option("--train", is_flag=True, help="Do the whole training, and keep its metrics for `umbel agent metrics`.")
+@click.option("--yes", is_flag=True, help="Do not ask before a trial that is not confined.")
+@silo_options
+def try_command(manifest: Path, train: bool, yes: bool, **where: Any) -> int:
+    """Try the job in MANIFEST on this silo's data, alone: a few steps and an evaluation, with the code's output.
+
+    It runs where the job's client would, and needs no hub and no approval. The site file has to allow the job. Umbel
+    sends nothing, and spends no privacy budget. A pod or a container has no network.
+    """
+    state = AgentState.of(**where)
+    site = state.site
+    job = as_if_selected(load(manifest), site)
+    client = _allowed_client(manifest, job, site)
+    _check_place(state, client)
+    if not yes and (site.slurm is not None or site.local_code):
+        _confirm_unconfined(site)
+    if allocation(client, site.pods).tasks > 1:
+        _tell("the job has several ranks here; the trial has one, with the resources of one")
+    output = TrialOutput()
+    request = TrialRequest(job.model_dump(mode="json", by_alias=True, exclude_unset=True), site.silo, train)
+    trial = Trial(_with_one_task(client), site, request, output.show, _tell)
+    try:
+        code = state.run(lambda _, place: _run(trial, place))
+    except asyncio.CancelledError:
+        return exit_codes.INTERRUPTED
+    except (engine.EngineError, BatchError) as error:
+        raise CliError(str(error)) from None
+    finally:
+        output.end()
+    if code or output.metrics is None:
+        return _explain_failure(code, output, site)
+    if not train:
+        click.echo(f"passed: the job's code runs on {client.dataset}")
+    elif output.metrics:
+        _keep(state, client, output.metrics)
+        click.echo(f"trained alone; `umbel agent metrics {client.job.name}` shows this beside the job's model")
+    else:
+        click.echo("trained alone; the job has no evaluation, so there are no metrics to keep")
+    return exit_codes.DONE
+
+
+class TrialOutput:
+    """Prints the output of a trial's process, but for its result."""
+
+    def __init__(self) -> None:
+        self.metrics: dict[int, dict[str, float]] | None = None
+        self.is_too_old = False
+        self._unfinished = b""
+
+    def show(self, block: bytes) -> None:
+        received = self._unfinished + block
+        end = max(received.rfind(b"\n"), received.rfind(b"\r")) + 1
+        self._unfinished = received[end:]
+        for line in LINE.findall(received[:end]):
+            text, is_result, result = line.partition(RESULT)
+            self.is_too_old |= TOO_OLD in line
+            click.echo(text.decode(errors="replace"), nl=bool(is_result and text))
+            if is_result:
+                self._take(result)
+
+    def end(self) -> None:
+        if self._unfinished:
+            self.show(b"\n")
+
+    def _take(self, result: bytes) -> None:
+        try:
+            self.metrics = trial_messages.read_result(result.decode())
+        except ValueError:
+            self.metrics = None
+
+
+def _allowed_client(manifest: Path, job: FederatedJob, site: SiteFile) -> FederatedClient:
+    """Returns what a hub would ask of this silo, under a name of its own. Raises CliError or JobError."""
+    if job.spec.analysis is not None or job.spec.app.program:
+        remedy = "`umbel table` shows how your table is read, and the job's author can use `umbel simulate`"
+        raise CliError(f"{manifest}: is an analysis or a program, which trains nothing; {remedy}")
+    if job.spec.continue_from:
+        remedy = "ask the job's author for the manifest of the first job"
+        raise CliError(f"{manifest}: spec.continueFrom: a trial reads no other job's state; {remedy}")
+    request = request_in(manifest, job, site)
+    if not request.image and not site.local_code:
+        raise CliError(f"{manifest}: spec.app.image is missing; the job's author has to run `umbel build` first")
+    client = client_of(request, site.silo)
+    decision = decide(client, site if request.image else allowing_any_image(site), {})
+    if decision.reason not in TO_BE_ASKED:
+        remedy = "change the site file, or ask the job's author for another manifest"
+        raise CliError(f"{manifest}: {decision.message} ({decision.detail}); {remedy}")
+    return replace(client, name=f"trial-{time.time_ns() // 1000:x}-{secrets.token_hex(2)}")
+
+
+def _check_place(state: AgentState, client: FederatedClient) -> None:
+    """Raises CliError for what can be known before the trial waits for its turn."""
+    site = state.site
+    folder = state.folder.expanduser()
+    if state.backend != "kubernetes" and folder.exists() and folder.stat().st_uid != os.geteuid():
+        raise CliError(f"{folder}: belongs to another user; run the trial as the agent's user")
+    if site.process is not None:
+        selection.check_program(site.process)
+    if site.container is not None:
+        try:
+            fault = dataset_fault(site.datasets[client.dataset], engine.ask_abilities(site.container.program))
+        except engine.EngineError as error:
+            raise CliError(str(error)) from None
+        if fault:
+            raise CliError(f"datasets.{client.dataset}: {fault}")
+
+
+def _confirm_unconfined(site: SiteFile) -> None:
+    reads = " It can read all files that you can." if site.local_code else ""
+    _tell(f"This trial is not confined: the job's code gets the data, and can connect anywhere.{reads}")
+    if not sys.stdin.isatty():
+        raise CliError("there is nobody to ask; give --yes to run it anyway")
+    click.confirm("Run it?", abort=True, err=True)
+
+
+def _with_one_task(client: FederatedClient) -> FederatedClient:
+    requests = {
+        name: amount for name, amount in client.resources.get("requests", {}).items() if name not in (TASKS, NODES)
+    }
+    limits = {**client.resources.get("limits", {}), TASKS: "1", NODES: "1"}
+    return replace(client, resources={"requests": requests, "limits": limits})
+
+
+async def _run(trial: Trial, place: Path | SiloNamespace) -> int:
+    """Notes the trial in the audit record, and runs it. TERM and a closed terminal end it as Ctrl-C does."""
+    site = trial.site
+    task = asyncio.current_task()
+    assert task is not None
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+    entry = entries.tried(trial.client, site, user_name(), whole=trial.request.train)
+    if isinstance(place, SiloNamespace):
+        await writer.append(record_store(site.silo, place), [entry])
+        return await run_in_pod(trial, *place)
+    async with trial_folder(trial, StateDirectory(place)) as folder:
+        await writer.append(record_store(site.silo, place), [entry])
+        if site.slurm is not None:
+            return await run_on_slurm(trial, folder, SlurmCommands())
+        run = on_machine.run_in_container if site.container is not None else on_machine.run_as_process
+        return await run(trial, folder)
+
+
+def _explain_failure(code: int, output: TrialOutput, site: SiteFile) -> int:
+    """Returns the exit code. Raises CliError if the job's code has not even begun."""
+    if output.is_too_old and site.local_code:
+        raise CliError(f"{site.local_code[0]} has an Umbel without trials; upgrade it to the agent's release")
+    if output.is_too_old:
+        raise CliError("the image has an Umbel without trials; the job's author has to build it with a newer one")
+    if site.container is not None and code in (spec.NOT_PULLED, spec.NOT_STARTED):
+        return exit_codes.MISCONFIGURED  # the runner has said why
+    if code == 128 + signal.SIGKILL:
+        _tell("failed: the trial was killed; if memory was short, the job's author has to raise spec.silos[].resources")
+    else:
+        _tell("failed: check your data and the site file against the output above, or send it to the job's author")
+    return exit_codes.FAILED
+
+
+def _keep(state: AgentState, client: FederatedClient, metrics: dict[int, dict[str, float]]) -> None:
+    result = TrainedAlone(
+        time=now(),
+        namespace=client.job.namespace,
+        dataset=client.dataset,
+        image=client.image,
+        client=client.client,
+        metrics=metrics,
+    )
+    state.run(lambda silo, place: AloneResult(silo, client.job.name, place).write(result))
+
+
+def _tell(message: str) -> None:
+    click.echo(message, err=True)

@@ -1,0 +1,204 @@
+"""`umbel agent try` as a plain process. Containers, Slurm and pods have their trials beside their other tests."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from agent.federation import IMAGE, UMBEL, until
+from commands import umbel
+from journeys import datasets
+from journeys.place import CODE
+from journeys.table import SILOS, Journey
+from needs import linux_only
+
+from umbel.client import own_metrics
+from umbel_operator.agent.backends.local import directory
+from umbel_operator.agent.backends.local.records import ClientStart, Owner
+from umbel_operator.agent.federatedclient import ServerAddress
+
+pytestmark = [pytest.mark.process, linux_only]
+
+SILO = "south"
+Object = dict[str, Any]
+
+
+class Silo:
+    """A silo that has joined no hub, with the journeys' code."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.state = folder / "state"
+        self.data = folder / "data" / SILO
+        datasets.write(folder / "data", SILOS)
+        self.site: Object = {
+            "silo": SILO,
+            "policy": {"images": [IMAGE], "scripts": ["*"], "privacy": {"allowResultsBySilo": True}},
+            "datasets": {SILO: {"path": str(self.data)}},
+            "process": {"python": sys.executable, "appPath": [str(CODE)]},
+        }
+
+    def write(self, code: str = "client", job: str = "plain", **spec: Any) -> Path:
+        manifest = Journey(code, "processes", job, "none").uninterrupted(SILOS)
+        manifest["metadata"]["name"] = "study"
+        manifest["spec"] |= spec
+        (self.folder / "job.yaml").write_text(yaml.safe_dump(manifest))
+        return self.folder / "job.yaml"
+
+    def options(self) -> list[str]:
+        (self.folder / "site.yaml").write_text(yaml.safe_dump(self.site))
+        return [f"--site={self.folder}/site.yaml", f"--state-dir={self.state}"]
+
+    def ask(self, *words: Any, fails: bool = False) -> str:
+        return umbel("agent", *words, *self.options(), fails=fails)
+
+    def start_trial(self) -> subprocess.Popen[str]:
+        command = [str(UMBEL), "agent", "try", str(self.write()), "--yes", *self.options()]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def alone(self) -> dict[str, dict[str, float]]:
+        return dict(json.loads((self.state / "alone/study.json").read_text())["metrics"])
+
+    def add_client(self) -> Path:
+        """Makes the folder of a client of the job, as an agent would."""
+        owner = Owner("study-abc", "study", "default", "uid")
+        folder = self.state / "clients" / owner.folder
+        folder.parent.mkdir(parents=True)
+        directory.make(folder, owner, b"")
+        return folder
+
+    def leftovers(self) -> list[Path]:
+        return list((self.state / "trials").iterdir())
+
+
+@pytest.fixture
+def silo(tmp_path: Path) -> Silo:
+    return Silo(tmp_path)
+
+
+@pytest.mark.parametrize("code", ["client", "script"])
+def test_a_short_trial_leaves_only_an_audit_entry(silo: Silo, code: str) -> None:
+    output = silo.ask("try", silo.write(code, privacy={"secureAggregation": "Everyone"}), "--yes").splitlines()
+    assert output[0] == "32 examples"
+    assert output[-2].startswith("round 1   loss ")
+    assert output[-1] == "passed: the job's code runs on south"
+    assert sorted(path.name for path in silo.state.iterdir()) == ["audit", "trials"]
+    assert not silo.leftovers()
+    entry = silo.ask("audit").splitlines()[1]
+    assert "tried  default/study  a few steps, alone, by " in entry
+
+
+@pytest.mark.parametrize("code", ["client", "script"])
+def test_the_whole_training_equals_the_local_baseline(silo: Silo, code: str, tmp_path: Path) -> None:
+    """A comparison publishes the mean over its silos, so all of them get this silo's rows."""
+    manifest = silo.write(code, "config")
+    silo.ask("try", manifest, "--train", "--yes")
+
+    job = shutil.copytree(CODE, tmp_path / "author")
+    same = yaml.safe_load(manifest.read_text())
+    for each in same["spec"]["silos"]:
+        each["config"] = {"rate": 0.3}
+    (job / "job.yaml").write_text(yaml.safe_dump(same))
+    (job / "simulation.yaml").write_text(yaml.safe_dump({"data": dict.fromkeys(SILOS, str(silo.data))}))
+    compare = [UMBEL, "compare", job / "job.yaml", "--baselines=local", "--seeds=1", f"--out={tmp_path}/compared"]
+    subprocess.run(compare, check=True, cwd=job)
+    (history,) = (tmp_path / "compared").glob("study-local/*/server/state/history.jsonl")
+    records = map(json.loads, history.read_text().splitlines())
+    assert silo.alone() == {str(record["round"]): record["evaluate"] for record in records}
+    assert list(silo.alone()) == ["1", "2", "3"]
+
+
+def test_metrics_gains_a_column(silo: Silo) -> None:
+    state = silo.add_client() / "state"
+    for number in (1, 3):
+        own_metrics.note(state, "uid", own_metrics.OwnEvaluation(number, 32, {"loss": 0.5}))
+    assert silo.ask("metrics", "study").split()[:4] == ["round", "examples", "loss", "1"]
+    silo.ask("try", silo.write(), "--train", "--yes")
+    alone = {number: f"{metrics['loss']:.4g}" for number, metrics in silo.alone().items()}
+    assert [line.split() for line in silo.ask("metrics", "study").splitlines()] == [
+        ["round", "examples", "loss", "alone"],
+        ["1", "32", "0.5", alone["1"]],
+        ["3", "32", "0.5", alone["3"]],
+    ]
+
+
+def test_a_silo_prepares_from_its_own_rows_and_says_so(silo: Silo) -> None:
+    output = silo.ask("try", silo.write("script", "study"), "--yes")
+    assert "spec.prepare: this silo prepares from its own rows" in output
+
+
+@pytest.mark.parametrize("code", ["client", "script"])
+def test_a_failure_shows_its_traceback_and_leaves_nothing(silo: Silo, code: str) -> None:
+    datasets.spoil(silo.data, code)
+    command = [UMBEL, "agent", "try", silo.write(code), "--train", "--yes", *silo.options()]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 1
+    assert 'raise KeyError("stage")' in done.stdout
+    assert "umbel: the job's code has failed" in done.stdout
+    assert not silo.leftovers()
+    assert not (silo.state / "alone").exists()
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_trial_leaves_nothing(silo: Silo, number: signal.Signals) -> None:
+    with datasets.gate(silo.data / "round-1") as is_reached, silo.start_trial() as trial:
+        until(is_reached, "the training")
+        assert directory.StateDirectory(silo.state).running_trials()
+        trial.send_signal(number)
+        assert trial.wait() == 130
+    assert not silo.leftovers()
+    assert not [link for link in Path("/proc").glob("[0-9]*/cwd") if _leads_into(link, silo.state)]
+
+
+def _leads_into(link: Path, folder: Path) -> bool:
+    try:
+        return link.readlink().is_relative_to(folder)
+    except OSError:
+        return False
+
+
+def test_a_trial_waits_for_its_turn(silo: Silo) -> None:
+    silo.site["policy"]["maxClients"] = 1
+    start = silo.add_client() / directory.ATTEMPT
+    start.write_text(ClientStart("token", 1, 0.0, ServerAddress("grpcs://127.0.0.1:1", "study"), "").text())
+    with silo.start_trial() as trial:
+        assert trial.stdout is not None
+        assert trial.stdout.readline() == "waiting for its turn, since policy.maxClients is 1\n"
+        start.unlink()
+        assert trial.stdout.read().endswith("passed: the job's code runs on south\n")
+
+
+@pytest.mark.parametrize(
+    ("spec", "message"),
+    [
+        ({"continueFrom": "first"}, "spec.continueFrom: a trial reads no other job's state"),
+        ({"silos": [{"name": name, "dataset": name} for name in "abc"]}, "spec.silos does not have this silo, south"),
+        (
+            {"app": {"client": "a:b", "image": f"other@sha256:{'0' * 64}"}},
+            "the silo's policy does not allow this image",
+        ),
+        ({}, "This trial is not confined"),
+    ],
+)
+def test_refusals(silo: Silo, spec: Object, message: str) -> None:
+    assert message in silo.ask("try", silo.write(**spec), fails=True)
+    assert not silo.state.exists()
+
+
+def test_an_analysis_is_refused(silo: Silo) -> None:
+    assert "is an analysis or a program, which trains nothing" in silo.ask("try", silo.write("analysis"), fails=True)
+
+
+def test_an_environment_without_trials_is_named(silo: Silo, tmp_path: Path) -> None:
+    """The stand-in for an earlier release is a package that lacks the module."""
+    (tmp_path / "old/umbel/runner").mkdir(parents=True)
+    (tmp_path / "old/umbel/__init__.py").touch()
+    silo.site["process"]["environment"] = {"PYTHONPATH": f"{tmp_path}/old"}
+    assert "has an Umbel without trials; upgrade it" in silo.ask("try", silo.write(), "--yes", fails=True)

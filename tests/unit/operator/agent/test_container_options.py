@@ -1,0 +1,152 @@
+"""What can be checked of containers on one machine without an engine."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from unit.operator.agent.bench import Machine
+from unit.operator.agent.silo import IMAGE, client, site_file
+
+from umbel.errors import CliError
+from umbel_operator.agent.backends import selection
+from umbel_operator.agent.backends.container import engine
+from umbel_operator.agent.backends.container.command_line import Abilities, Kind, User, run_command, without_network
+from umbel_operator.agent.backends.container.describe import describe_client
+from umbel_operator.agent.backends.container.spec import SPEC, ContainerSpec, Route
+from umbel_operator.agent.backends.process.process_client import StartContainer
+from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.policy import decide
+from umbel_operator.agent.settings.site import SiteError, SiteFile, check_backend
+
+SERVER = ServerAddress("grpcs://hub.example.org:8443", "digits.default.umbel.internal")
+USER = User(1000, 100, (4000,))
+BOTH = frozenset(("cpu", "memory"))
+
+
+def site_with(options: list[str] | None = None, **process: Any) -> SiteFile:
+    datasets = {"named": {"path": "/srv/a,b/ward.csv"}}
+    return site_file(datasets=datasets, process={"container": {"options": options or []}, **process})
+
+
+def described(site: SiteFile, **limits: Any) -> ContainerSpec:
+    return describe_client(client(resources={"limits": limits}), site, Path("/srv/client"), SERVER, None)
+
+
+def line_of(spec: ContainerSpec, kind: Kind, **abilities: Any) -> list[str]:
+    return run_command(spec, Abilities(kind, **abilities), USER, "id", ["first"])
+
+
+@pytest.mark.parametrize(
+    ("kind", "resource", "expected"),
+    [
+        ("podman", "nvidia.com/gpu", ["--device=nvidia.com/gpu=0", "--device=nvidia.com/gpu=1"]),
+        ("docker", "nvidia.com/gpu", ["--gpus=2"]),
+        ("docker", "amd.com/gpu", ["--device=amd.com/gpu=0", "--device=amd.com/gpu=1"]),
+        ("apptainer", "nvidia.com/gpu", ["--nv"]),
+        ("apptainer", "amd.com/gpu", ["--rocm"]),
+    ],
+)
+def test_the_gpus_of_all_ranks_reach_the_engine(kind: Kind, resource: str, expected: list[str]) -> None:
+    """No GPU was at hand, so these options are from the engines' manuals."""
+    ranks = {"umbel.dev/tasks": 2}
+    without = line_of(described(site_with(), **ranks), kind)
+    spec = described(site_with(), **ranks, **{resource: 1})
+    assert [option for option in line_of(spec, kind) if option not in without] == expected
+    assert "--ranks=2" in spec.command
+
+
+def test_the_sites_choice_of_gpus_prevails() -> None:
+    line = line_of(described(site_with(["--device", "nvidia.com/gpu=all"]), **{"nvidia.com/gpu": 1}), "podman")
+    assert [option for option in line if "gpu" in option] == ["nvidia.com/gpu=all"]
+
+
+def test_ceilings_become_limits_where_the_engine_has_them() -> None:
+    site = site_file(process={"container": {}}, pods={"defaults": {}, "ceilings": {"cpu": "2500m", "memory": "1Gi"}})
+    limits = {"--cpus=2.5", "--memory=1073741824"}
+    assert limits < set(line_of(described(site), "podman", limits=BOTH))
+    assert not limits & set(line_of(described(site), "podman"))
+    three_ranks = client(resources={"limits": {"cpu": "1", "umbel.dev/tasks": 3}})
+    assert decide(three_ranks, site, {}).reason == "OverCeiling"
+
+
+def test_the_user_keeps_its_files_and_groups() -> None:
+    spec = described(site_with())
+    assert {"--user=1000:100", "--userns=keep-id", "--group-add=keep-groups"} < set(
+        line_of(spec, "podman", rootless=True)
+    )
+    assert {"--user=1000:100", "--group-add=4000"} < set(line_of(spec, "docker"))
+
+
+def test_a_file_keeps_its_name_whatever_its_folder_is_called() -> None:
+    spec = described(site_with())
+    assert "--data=/run/umbel/data/ward.csv" in spec.command
+    mount = '--mount=type=bind,"source=/srv/a,b/ward.csv",destination=/run/umbel/data/ward.csv,ro'
+    assert mount in line_of(spec, "docker")
+
+
+def test_apptainer_gets_an_image_by_its_digest_alone() -> None:
+    spec = ContainerSpec("apptainer", IMAGE.replace("@", ":v1@"), ())
+    assert line_of(spec, "apptainer")[-2] == f"docker://{IMAGE}"
+
+
+def test_the_proxy_is_the_relays_unless_the_site_opens_the_network() -> None:
+    proxy = {"HTTPS_PROXY": "http://user:secret@proxy:3128"}
+    confined = described(site_with(environment=proxy))
+    assert confined.route == Route("hub.example.org", 8443, SERVER.name, proxy)
+    assert "HTTPS_PROXY" not in confined.environment
+    assert "secret" not in " ".join(line_of(confined, "podman"))
+    assert "HTTPS_PROXY" in described(site_with(["--network", "host"], environment=proxy)).environment
+
+
+def test_a_trial_drops_every_form_of_a_network_option() -> None:
+    assert without_network(["--network", "host", "--nv", "--net=bridge", "--net", "--rocm"]) == ("--nv", "--rocm")
+
+
+def test_a_spec_is_read_as_it_was_written(tmp_path: Path) -> None:
+    spec = described(site_with())
+    (tmp_path / SPEC).write_text(json.dumps(json.loads(spec.text()) | {"of a later release": 1}))
+    assert ContainerSpec.read(tmp_path) == spec
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"), [(124, "ImagePullBackOff"), (125, "CreateContainerConfigError"), (1, "CrashLoopBackOff")]
+)
+def test_the_hub_learns_why_a_container_does_not_start(code: int, reason: str, tmp_path: Path) -> None:
+    machine = Machine(tmp_path, process={"container": {}})
+    machine.one_pass()
+    machine.one_pass()
+    machine.sign()
+    assert any(isinstance(action, StartContainer) for action in machine.one_pass().actions)
+    machine.end(machine.alive[0], code)
+    machine.one_pass()
+    assert machine.said("Ready") == ("False", reason)
+
+
+@pytest.mark.parametrize(
+    ("parts", "message"),
+    [
+        ({"process": {}}, "process: has both or neither of python and container"),
+        ({"process": {"container": {}, "python": "/bin/python"}}, "process: has both or neither"),
+        ({"process": {"container": {"program": "lxc"}}}, "is not an engine; write podman, docker or apptainer"),
+        ({"process": {"container": {"program": "bin/podman"}}}, "is not an engine"),
+        ({"process": {"container": {"images": {"a": "/a.sif"}}}}, "has images, which only Apptainer runs from files"),
+        ({"process": {"container": {}}, "eligibility": {"idleSeconds": 5}}, "cannot be measured in a container"),
+    ],
+)
+def test_mistakes_in_the_site_file(parts: dict[str, Any], message: str) -> None:
+    with pytest.raises(SiteError, match=message):
+        check_backend(site_file(datasets={}, **parts), "process")
+
+
+def test_an_engine_that_is_missing_or_refuses(tmp_path: Path) -> None:
+    process = site_file(process={"container": {"program": f"{tmp_path}/docker"}}).process
+    assert process is not None
+    with pytest.raises(CliError, match="docker cannot be run here; install it"):
+        selection.check_program(process)
+    (tmp_path / "docker").write_text("#!/bin/sh\necho permission denied >&2; exit 1")
+    (tmp_path / "docker").chmod(0o755)
+    with pytest.raises(engine.EngineError, match=r"does not work for the agent's user \(permission denied\)"):
+        engine.ask_abilities(f"{tmp_path}/docker")
