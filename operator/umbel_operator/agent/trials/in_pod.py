@@ -116,8 +116,9 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
 
 async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: list[bytes]) -> list[bytes]:
     """Kubernetes answers from the beginning of a second, so some lines come twice."""
-    since = before[-1][:19].decode() + "Z" if before else ""
-    lines = (await api.log(trial.client.name, CONTAINER, namespace, since)).split(b"\n")[:-1]
+    since = before[-1][:19].decode() + "Z" if before else "2000-01-01T00:00:00Z"
+    blocks = api.read_log(trial.client.name, CONTAINER, namespace, since_time=since)
+    lines = b"".join([block async for block in blocks]).split(b"\n")[:-1]
     known = set(before)
     for line in lines:
         if line not in known:
