@@ -111,6 +111,7 @@ nav:
       - Go further:
           - hub/devices.md
   - Run a silo:
+      - silo/one-machine.md
       - silo/configure-a-silo.md
       - silo/data-protection.md
       - silo/series.md

@@ -23,6 +23,7 @@ PLACES = {
     "simulate": "`umbel simulate`",
     "run": "`umbel run`",
     "processes": "an agent with processes",
+    "containers": "an agent with containers",
     "slurm": "an agent with Slurm",
     "pods": "pods, from `umbel build` and the charts",
 }
@@ -69,6 +70,14 @@ script    processes  secure     outage
 trainer   processes  continued  outage
 trainer   processes  config     slow-validation
 client    processes  continued  slow-validation
+analysis  containers plain      late
+script    containers secure     client-killed
+client    containers study      fails
+trainer   containers int4       none
+script    containers config     deadline
+script    containers continued  server-killed
+client    containers plain      outage
+script    containers plain      slow-validation
 script    slurm      plain      client-killed
 analysis  slurm      secure     client-killed
 client    slurm      study      deadline

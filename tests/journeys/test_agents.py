@@ -1,21 +1,26 @@
-"""The journeys through agents without a cluster. The API server, the operator, the agents and Slurm are real."""
+"""The journeys through agents without a cluster. The API server, the operator, the agents, podman and Slurm are
+real."""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
+import shutil
 import signal
+import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import engines
 import pytest
 from agent.federation import Agent, running, slurm_site
 from api.hub import Operator, install
 from commands import umbel
-from umbel_cluster import charts
+from umbel_cluster import charts, images
 from umbel_cluster.api import Api, serving
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
@@ -24,12 +29,13 @@ from . import datasets
 from .hub import Hub
 from .place import CODE, fetch, result_in
 from .server_pods import ServerPod, running_servers
-from .table import IMAGE, OFFER, POLICY, SILOS, Journey, Object, through
+from .table import IMAGE, OFFER, POLICY, SCRIPTS, SILOS, Journey, Object, through
 from .travel import travel
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
 CENTER = "with-slurm"
+SERVER_ROOM = "with-podman"
 
 
 class HubWithAgents(Hub):
@@ -39,6 +45,7 @@ class HubWithAgents(Hub):
         self._api = api
         self._servers = servers
         self._agents: dict[str, Agent] = {}
+        self.image_for: Callable[[Object], str] = lambda app: IMAGE
 
     @contextlib.contextmanager
     def agent(self, silo: str, backend: Object, policy: Object = POLICY, **environment: str) -> Iterator[None]:
@@ -57,11 +64,18 @@ class HubWithAgents(Hub):
             agent.end()
             self.kill_client(silo)
 
+    def ask_agent(self, silo: str, *words: str) -> str:
+        return self._agents[silo].ask(*words)
+
+    def remove_silo(self, silo: str) -> None:
+        umbel("silo", "remove", silo, "--kubeconfig", self._api.kubeconfig)
+
     def await_silos(self) -> None:
         self._api.kubectl("wait", "silos", "--all", "--for=condition=Ready", "--timeout=100s")
 
     def prepare(self, manifest: Object) -> None:
-        manifest["spec"]["app"]["image"] = IMAGE
+        app = manifest["spec"]["app"]
+        app["image"] = self.image_for(app) if SERVER_ROOM in self.silos else IMAGE
 
     def start(self, manifest: Object) -> None:
         if CENTER not in self.silos:
@@ -78,6 +92,12 @@ class HubWithAgents(Hub):
         return result_in(self.folder / "servers" / model["volume"] / model["path"])
 
     def signal_client(self, silo: str, number: signal.Signals) -> None:
+        container = self._agents[silo].site.get("process", {}).get("container")
+        if container:
+            subprocess.run(
+                [container["program"], "kill", "--all", f"--signal={number.name}"], capture_output=True, check=True
+            )
+            return
         for pid in running(self._agents[silo].state_dir):
             with contextlib.suppress(OSError):
                 if Path(f"/proc/{pid}/comm").read_text().strip() != "srun":
@@ -123,6 +143,35 @@ def center(federation: HubWithAgents) -> Iterator[str]:
         yield CENTER
 
 
+@pytest.fixture(scope="module")
+def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A silo that runs each job's image. The others, and the server, run the same files without it."""
+    with (
+        engines.registry(tmp_path_factory.mktemp("registry")) as registry,
+        engines.engine("podman", tmp_path_factory.mktemp("podman")) as podman,
+        federation.agent(SERVER_ROOM, {"process": {"container": {"program": podman}}}),
+    ):
+
+        @functools.cache
+        def pulled_image(kind: str) -> str:
+            """A pull would count against a journey's short deadline."""
+            if kind == "analysis":
+                image = registry.push(images.analysis(), kind)
+            else:
+                image = registry.push_code(CODE, f"journeys-{kind}", *(("keras", "jax") if kind == "trainer" else ()))
+            subprocess.run([podman, "pull", "--quiet", image], capture_output=True, check=True)
+            return image
+
+        def image_for(app: Object) -> str:
+            return pulled_image(
+                "trainer" if app.get("script") == SCRIPTS["trainer"] else "numpy" if app else "analysis"
+            )
+
+        federation.image_for = image_for
+        federation.await_silos()
+        yield SERVER_ROOM
+
+
 @pytest.fixture
 def hub(federation: HubWithAgents) -> Iterator[HubWithAgents]:
     federation.silos = SILOS
@@ -133,6 +182,48 @@ def hub(federation: HubWithAgents) -> Iterator[HubWithAgents]:
 @through("processes")
 def test_with_processes(journey: Journey, hub: HubWithAgents, tmp_path: Path) -> None:
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.timeout(1800)  # it waits for its image
+@through("containers")
+def test_with_containers(journey: Journey, server_room: str, hub: HubWithAgents, tmp_path: Path) -> None:
+    hub.silos = (*SILOS[:-1], server_room)
+    travel(journey, hub, tmp_path)
+
+
+def test_a_silo_with_an_old_copy_of_the_code_is_named(hub: HubWithAgents, tmp_path: Path) -> None:
+    copy = shutil.copytree(CODE, tmp_path / "copy")
+    (copy / "problem.py").write_text((CODE / "problem.py").read_text().replace("0.5 * velocity", "0.4 * velocity"))
+    hub.silos = (*SILOS[:-1], "with-old-code")
+    with hub.agent("with-old-code", {"process": {"python": sys.executable, "appPath": [str(copy)]}}):
+        hub.await_silos()
+        datasets.write(hub.data, hub.silos)
+        manifest = Journey("script", "processes", "plain", "none").uninterrupted(hub.silos)
+        hub.prepare(manifest)
+        hub.start(manifest)
+        ending = hub.ending()
+        log = hub.ask_agent("with-old-code", "logs", hub.name)
+    hub.remove_silo("with-old-code")
+    assert ending.outcome == "Complete"
+    (warning,) = ending.warnings
+    assert warning.startswith("the code in with-old-code differs from the job's image")
+    assert "problem.py" not in json.dumps(hub.job())
+    assert f"this silo's code is not that of the job's image: {copy}/problem.py differs;" in log
+
+
+@pytest.mark.slurm
+def test_a_trial_on_slurm(center: str, hub: HubWithAgents, tmp_path: Path) -> None:
+    manifest = Journey("script", "slurm", "plain", "none").uninterrupted((*SILOS[:-1], center))
+    datasets.write(hub.data, [center])
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
+    output = hub.ask_agent(center, "try", str(tmp_path / "job.yaml"), "--train", "--yes")
+    assert [line.partition("   ")[0] for line in output.splitlines()][:4] == [
+        "24 examples",
+        "round 1",
+        "round 2",
+        "round 3",
+    ]
+    assert not list((hub.folder / center / "state/trials").iterdir())
 
 
 @pytest.mark.slurm

@@ -16,6 +16,7 @@ from commands import umbel
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
+from . import datasets
 from .hub import person
 from .place import result_in
 from .pods import HubWithPods, installed_hub
@@ -53,6 +54,19 @@ def hub(federation: HubWithPods) -> Iterator[HubWithPods]:
 @through("pods")
 def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.usefixtures("four_silos")
+def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
+    manifest = Journey("client", "pods", "plain", "tried").uninterrupted(SILOS)
+    datasets.write(hub.data, SILOS)
+    hub.prepare(manifest)
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    where = ("--kubeconfig", hub.node.kubeconfig, "--namespace", "east")
+    lines = umbel("agent", "try", tmp_path / "job.yaml", "--train", *where).splitlines()
+    assert [line.partition("   ")[0] for line in lines[:-1]] == ["24 examples", "round 1/3", "round 2/3", "round 3/3"]
+    assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
+    assert "the whole training, alone" in umbel("agent", "audit", *where)
 
 
 @pytest.mark.frameworks

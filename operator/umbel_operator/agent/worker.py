@@ -10,7 +10,7 @@ import asyncio
 import random
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from umbel.common.backoff import Backoff
@@ -45,6 +45,7 @@ from umbel_operator.names import AGENT_MANAGER
 RESYNC_SECONDS = 300.0
 SETTLE_SECONDS = 0.1  # one change in a cluster usually causes several events
 LONGEST_PAUSE = 20.0
+TRIAL_SECONDS = 2.0
 
 
 class Places:
@@ -236,17 +237,22 @@ class Worker:
         # The administrator's alerts also count a job that runs on while its longer deadline waits for an answer.
         reason = decision.refusal if isinstance(decision, EarlierDeadline) else decision.reason
         self.open_job = None if client.desired == "Finished" else OpenJob(reason, expiry)
-        plan = reconcile(client, decision, managed, clocks, privacy, has_place=self._place(client, decision, managed))
+        trials = await context.backend.count_trials() if context.site.policy.max_clients and not managed.runs else 0
+        has_place = self._place(client, decision, managed, trials)
+        plan = reconcile(client, decision, managed, clocks, privacy, has_place=has_place)
+        if trials and not has_place:  # no watch reports the end of a trial
+            plan = replace(plan, again=min(plan.again or TRIAL_SECONDS, TRIAL_SECONDS))
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
 
-    def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:
-        """Returns False if the client would start now, but the silo runs as many as its site file allows."""
+    def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient, trials: int) -> bool:
+        """Returns False if the client would start now, but the silo runs as many clients and trials as it allows."""
         places = self._context.places
         starts = client.desired == "Running" and client.certificate and client.server
         if managed.runs or (decision.allowed and starts):
-            return places.take(self.name, self._context.site.policy.max_clients, self.wake, runs=managed.runs)
+            limit = self._context.site.policy.max_clients
+            return places.take(self.name, limit and limit - trials, self.wake, runs=managed.runs)
         places.give_back(self.name)
         return True
 

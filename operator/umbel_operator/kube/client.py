@@ -322,10 +322,11 @@ class Kube:
             return json.loads(text)
 
     async def read_log(
-        self, pod: str, container: str, namespace: str, *, since_seconds: int | None = None
+        self, pod: str, container: str, namespace: str, *, since_seconds: int | None = None, since_time: str = ""
     ) -> AsyncIterator[bytes]:
-        """Yields a container's log in blocks, or only its last ``since_seconds``. Raises ApiError."""
-        params = {"container": container}
+        """Yields a container's log in blocks, or only its last ``since_seconds``. With ``since_time``, it begins there,
+        and each line begins with its own time. Raises ApiError."""
+        params = {"container": container, **({"sinceTime": since_time, "timestamps": "true"} if since_time else {})}
         if since_seconds is not None:
             params["sinceSeconds"] = str(since_seconds)
         within = aiohttp.ClientTimeout(total=CALL_SECONDS)

@@ -85,6 +85,7 @@ class Member(ABC):
         self._timing = timing or Timing()
         self._rest = rest
         self._protection = protection or Protection()
+        self._optional_features: list[str] = []  # those that depend on the site
         self._link = CurrentLink()
         self._backoff = self._timing.backoff()
         self._failed_sessions = 0  # since the last Welcome
@@ -200,7 +201,7 @@ class Member(ABC):
         connection = await self._connect()
         try:
             link = Link(connection, await connection.session())
-            await link.send(hello([*self.features, *self._protection.features]))
+            await link.send(hello([*self.features, *self._optional_features, *self._protection.features]))
             heartbeats = asyncio.create_task(link.send_heartbeats(self._timing.heartbeat))
             try:
                 return await self._read_messages(link)

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from umbel.aggregation.query import BUFFER_VALUES
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.client import own_metrics, preflight
+from umbel.client.code_check import CodeCheck
 from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
@@ -18,6 +19,7 @@ from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
+from umbel.common.job_code import COMPARES_CODE
 from umbel.sdk.data_names import COLUMNS
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
@@ -46,8 +48,12 @@ class TrainingMember(Member):
         rest: Rest | None = None,
         protection: Protection | None = None,
         weight: int = 0,
+        code_check: CodeCheck | None = None,
     ) -> None:
         super().__init__(connect, timing, rest, protection)
+        self._code_check = code_check
+        if code_check is not None:
+            self._optional_features.append(COMPARES_CODE)
         self._code = code
         self._weight = weight
         self._pooled_round = -1  # the last one that was noted
@@ -102,6 +108,7 @@ class TrainingMember(Member):
             raise NotApproved(f"the server's job has another {field} than this silo has approved; nothing is sent")
 
     async def _declare(self, link: Link, welcome: pb.Welcome) -> None:
+        code_differs = self._code_check is not None and self._code_check.differs_from(welcome.code)
         weight = self._site_weight(welcome)
         if weight:
             welcome.weight = weight  # the server could not know it yet, and pooled statistics depend on it
@@ -115,6 +122,7 @@ class TrainingMember(Member):
         self._protection.declares(self._code.examples)
         message = declare(self._code.examples, self._code.receipt, weight)
         message.declare.undebited = self._protection.undebited
+        message.declare.code_differs = code_differs
         if message.declare.undebited and self._debiting is None:
             self._debiting = asyncio.create_task(self._declare_when_debited())
         await link.send(message)

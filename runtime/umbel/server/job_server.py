@@ -99,6 +99,7 @@ class JobServer:
         if start.info is not None:
             self._publication.checkpointed(start.info)
         self._sessions = Sessions(silos)
+        self._sessions.code_paths = tuple(options.paths)
         if start.info is not None:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
         self._model = self._served_model(model)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import os
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
@@ -12,10 +10,8 @@ from typing import Any, Self
 
 from pydantic import BaseModel
 
+from umbel.common.job_code import digest_of
 from umbel.errors import CliError
-from umbel.runner.directory import FACTS
-
-NOT_CODE = {FACTS, "pyvenv.cfg", "conda-meta"}  # a folder with one of these is a run, or an environment
 
 
 class SiloTerms(BaseModel, frozen=True):
@@ -69,27 +65,6 @@ class RunBundle(BaseModel, frozen=True):
         raise CliError(f"{path}: the run has Umbel {version}, and this machine has {own}; install {version} here")
 
 
-def code_digests(folder: Path) -> dict[str, str]:
-    digests = {}
-    for parent, folders, files in os.walk(folder):
-        if Path(parent) != folder and NOT_CODE.intersection([*folders, *files]):
-            folders.clear()
-            continue
-        folders[:] = [name for name in folders if not name.startswith(".") and name != "site-packages"]
-        for name in files:
-            if name.endswith(".py") and not name.startswith("."):
-                path = Path(parent, name)
-                digests[str(path.relative_to(folder))] = _digest(path)
-    return digests
-
-
 def changed_files(folder: Path, digests: Mapping[str, str]) -> list[str]:
     """Returns the files that are missing or differ. The same code would not import any that were added."""
-    return sorted(name for name, digest in digests.items() if _digest(folder / name) != digest)
-
-
-def _digest(path: Path) -> str:
-    try:
-        return hashlib.sha256(path.read_bytes().replace(b"\r\n", b"\n")).hexdigest()  # git may convert line ends
-    except OSError:
-        return ""
+    return sorted(name for name, digest in digests.items() if digest_of(folder / name) != digest)

@@ -13,6 +13,7 @@ from importlib import metadata
 from pathlib import Path
 
 from umbel.common import files, silo_rows
+from umbel.common.job_code import code_digests
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.errors import nearest
@@ -21,7 +22,7 @@ from umbel.report.units import quoted, short
 from umbel.runner import datasets
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import Presenter
-from umbel.runner.remote.bundle import RunBundle, SiloTerms, changed_files, code_digests
+from umbel.runner.remote.bundle import RunBundle, SiloTerms, changed_files
 from umbel.runner.status import Status
 from umbel.runner.supervisor import TERMINAL
 from umbel.wire import address, pki

@@ -53,6 +53,7 @@ class Sessions:
 
     def __init__(self, silos: SiloTable | None = None) -> None:
         self.silos = silos or SiloTable()
+        self.code_paths: tuple[str, ...] = ()  # the folders from which the server imports the job's code
         self._numbers = itertools.count(1)
         self._open: dict[int, Channel] = {}
         self._expiries: dict[str, float] = {}  # Unix time at which the last certificate of each silo or pool expires

@@ -10,6 +10,7 @@ from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.common.failure import DATA, MEMORY, POLICY, Failure
+from umbel.common.job_code import COMPARES_CODE
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.privacy.terms import CENSUS
@@ -18,6 +19,7 @@ from umbel.rounds.attempt import BUDGET_SPENT
 from umbel.sdk.data_names import COLUMNS
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
+from umbel.server.code_check import served_digests
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers import preflights
 from umbel.server.handlers.join_limit import JoinLimit
@@ -61,7 +63,7 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _missing_feature(self, hello: pb.Hello) -> str | None:
-        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS)
+        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE)
         self._features = tuple(feature for feature in optional if feature in hello.features)
         if self._layouts[0].half_precision and HALF_PRECISION not in hello.features:
             return "HALF_PRECISION"
@@ -110,6 +112,8 @@ class TrainingSession(MemberSession):
             message.welcome.features.append(zstd.FEATURE)
         if self._job.spec.compression.model == "Int4":
             message.welcome.features.append(codecs.MODEL_DIFFERENCES)
+        if COMPARES_CODE in self._features:
+            message.welcome.code.update(served_digests(self._job.spec.app.reference, self._sessions.code_paths))
         if self._driver.preflights.due():
             message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo))
         return message
@@ -145,6 +149,8 @@ class TrainingSession(MemberSession):
         if self._driver.preflights.due():
             self._driver.preflights.passed(self._silo)
             self._sessions.silos.passed_preflight(self._silo)
+        if declare.code_differs:
+            self._sessions.silos.runs_other_code(self._silo)
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
         self._driver.join(channel, declare.num_examples, declare.receipt, self._features)

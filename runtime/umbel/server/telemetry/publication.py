@@ -20,6 +20,7 @@ from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING
 from umbel.rounds.view import View
+from umbel.server.code_check import warn_of_other_code
 from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.storage.checkpoint import FULL, CheckpointInfo
 from umbel.server.storage.history import History
@@ -204,12 +205,13 @@ class Publication:
             self.ended_was_read.set()
         left = view.seconds_left
         rows = self.silos.rows(view.phase, view.reason)
+        warnings = {**warn_of_other_code(self.silos.with_other_code), **view.warnings}
         return {
             **self._identity,
             "phase": view.phase,
             "reason": view.reason,
             "message": view.message,
-            **({"warnings": dict(view.warnings)} if view.warnings else {}),
+            **({"warnings": warnings} if warnings else {}),
             "round": view.round,
             "attempt": view.attempt,
             "total": view.total,

@@ -80,6 +80,7 @@ class SiloTable:
         self.attendance = Attendance.read(given, known=known)
         self._tests = Attendance.read(given.get("tests", {}), known=known)  # a test silo's rounds are evaluations
         self._tested: set[str] = set()  # in the open evaluation
+        self.with_other_code = set(given.get("otherCode", ()))  # those whose copy has differed from the image's
         self._joined = set(given.get("joined", ()))
         self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
         self._sessions: dict[str, int] = {}  # the newest one of each connected silo
@@ -103,6 +104,10 @@ class SiloTable:
             self._sessions[silo] = session
             self._joined.add(silo)
             self._gave_up.pop(silo, None)
+
+    def runs_other_code(self, silo: str) -> None:
+        if self._listed:
+            self.with_other_code.add(silo)
 
     def passed_preflight(self, silo: str) -> None:
         """An earlier failure has been mended before any training."""
@@ -176,6 +181,7 @@ class SiloTable:
         return {
             **self.attendance.to_json(),
             **({"tests": self._tests.to_json()} if self._test_silos else {}),
+            **({"otherCode": sorted(self.with_other_code)} if self.with_other_code else {}),
             "known": self.attendance.known,
             "joined": sorted(self._joined),
             "failed": {silo: failure.as_json() for silo, failure in self._ever_failed.items()},
