@@ -58,6 +58,7 @@ class TaskRunner:
         self._running: RunningTask | None = None  # the last task, for as long as its work may be of use
         self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
         self._timers: list[asyncio.TimerHandle] = []
+        self.named_timeout = 0.0  # the round's, as the server has last named it; 0 if it does not
         self._round_seconds = 0.0
         self._leaving = False
         self._recovering: asyncio.Task[None] | None = None
@@ -170,11 +171,6 @@ class TaskRunner:
 
     # ---- time
 
-    @property
-    def round_seconds(self) -> float:
-        """The job's timeout of a round; 0 before the first task."""
-        return self._round_seconds
-
     def _set_time(self, running: RunningTask, seconds_left: float, grace_seconds: float, timeout: float) -> None:
         """Takes the time that the server has just named for a task."""
         deadline = asyncio.get_running_loop().time() + seconds_left
@@ -185,6 +181,7 @@ class TaskRunner:
         running.deadline = deadline
         running.task.grace_seconds = grace_seconds
         # An older server, or that of a pool, does not name the timeout. A training gets at most that.
+        self.named_timeout = timeout
         is_training = running.task.phase == pb.TRAIN
         self._round_seconds = timeout or max(self._round_seconds, seconds_left if is_training else 0.0)
         work.round_seconds = max(work.round_seconds, self._round_seconds)

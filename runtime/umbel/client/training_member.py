@@ -112,7 +112,8 @@ class TrainingMember(Member):
         weight = self._site_weight(welcome)
         if weight:
             welcome.weight = weight  # the server could not know it yet, and pooled statistics depend on it
-        if not self._code.joined:
+        reconnected = self._code.joined
+        if not reconnected:
             await self._join(link, welcome)
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
@@ -121,6 +122,7 @@ class TrainingMember(Member):
         self._code.hides_names = self._protection.hides_rows or bool(welcome.noise_json)  # also without terms
         self._protection.declares(self._code.examples)
         message = declare(self._code.examples, self._code.receipt, weight)
+        message.declare.reconnected = reconnected
         message.declare.undebited = self._protection.undebited
         message.declare.code_differs = code_differs
         if message.declare.undebited and self._debiting is None:
@@ -195,8 +197,8 @@ class TrainingMember(Member):
         self._note_pooled(finished.committed)
         self._tasks.drop()
         try:
-            # The server waits a tenth of a round's timeout for a silo to ask for the final model.
-            async with asyncio.timeout(max(self._timing.patience, self._tasks.round_seconds / 10)):
+            # A server that names its timeout waits a tenth of that for a silo to ask for the final model.
+            async with asyncio.timeout(max(self._timing.patience, self._tasks.named_timeout / 10)):
                 await self._code.idle()
         except TimeoutError:
             log.warning("the client's code did not stop when the job ended; a new process stores the final model")

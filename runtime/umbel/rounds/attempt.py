@@ -26,6 +26,7 @@ from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.events import UpdateArrived
 
 if TYPE_CHECKING:  # a silo that masks imports this module, and has no use for pydantic
+    from umbel.rounds.members.membership import Membership
     from umbel.rounds.settings import RoundSettings
 
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
@@ -191,13 +192,13 @@ class Attempt(TrainingTask):
     # ---- how the attempt ends
 
     def verdict(
-        self, terms: RoundSettings, now: float, all_gone_at: float | None, may_return: Callable[[str], bool]
+        self, terms: RoundSettings, now: float, all_gone_at: float | None, membership: Membership
     ) -> Verdict | None:
         """Decide how the attempt ends; None: it goes on.
 
         It ends at once when the goal is reached, and also when waiting cannot change the result any more: every awaited
         member is gone, or all of them together could not make up the quorum. ``all_gone_at``: when the last awaited
-        member counts as gone; None while one is connected. ``may_return``: as in `Membership`.
+        member counts as gone; None while one is connected.
         """
         enough = self.accepted >= self.quorum and self.accepted_examples >= terms.min_examples
         if enough and self.accepted >= self.goal:
@@ -208,10 +209,7 @@ class Attempt(TrainingTask):
         if all_gone_at is not None and all_gone_at <= now:
             if enough:
                 return Verdict(True, "", False)
-            # A new attempt could not open without the absent members either, and would only repeat the others' work.
-            returning = [member.examples for silo, member in self.training.items() if may_return(silo)]
-            examples = self.accepted_examples + sum(returning)
-            if self.accepted + len(returning) >= self.quorum and examples >= terms.min_examples:
+            if self._needs_absent_members(terms, membership):
                 return None
             return Verdict(False, self._shortage(self.accepted, reasons.QUORUM_LOST), False)
         if self.ended and self.training:  # the others' scripts may still end, or fail
@@ -220,6 +218,18 @@ class Attempt(TrainingTask):
         if most < self.quorum or self.accepted_examples + self.awaited_examples < terms.min_examples:
             return Verdict(False, self._shortage(most, reasons.QUORUM_LOST), False)
         return None
+
+    def _needs_absent_members(self, terms: RoundSettings, membership: Membership) -> bool:
+        """Whether the absent members would make up the quorum, and a new attempt could not replace them by others."""
+
+        def complete_quorum(examples: list[int]) -> bool:
+            enough_examples = self.accepted_examples + sum(examples) >= terms.min_examples
+            return self.accepted + len(examples) >= self.quorum and enough_examples
+
+        returning = [member.examples for silo, member in self.training.items() if membership.may_return(silo)]
+        if not complete_quorum(returning):
+            return False
+        return not complete_quorum([count for silo, count in membership.available().items() if silo not in self.cohort])
 
     def failed_by_ineligibility(
         self, terms: RoundSettings, *, deadline: bool, connected: Callable[[str], bool]

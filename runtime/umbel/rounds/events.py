@@ -18,12 +18,13 @@ class Joined:
     """A silo has connected, said how many examples it holds, and can take tasks.
 
     ``session``: a number that the server gives to the session. Newer sessions have larger numbers, and only the newest
-    one of a silo stays.
+    one of a silo stays. ``reconnected``: the client's process has had a session before, so it has not lost its work.
     """
 
     silo: str
     session: int
     examples: int
+    reconnected: bool = False
 
 
 @value

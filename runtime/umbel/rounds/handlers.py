@@ -108,6 +108,10 @@ def _joined(state: State, event: ev.Joined) -> None:
         state.send_training(event.silo, attempt)
     elif state.phase is Phase.EVALUATING and state.evaluation is not None and event.silo in state.evaluation.awaited:
         state.send_evaluation(event.silo, state.evaluation)
+    else:
+        return
+    if not event.reconnected:
+        membership.note_restart(event.silo)
 
 
 def _members_changed(state: State, silos: frozenset[str]) -> None:
@@ -162,6 +166,7 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
+    state.membership.note_result(event.silo)
     state.saved.resumed |= event.resumed and state.terms.has_script
     if state.terms.has_script:
         state.saved.lost_rounds = max(state.saved.lost_rounds, event.lost_rounds)
@@ -203,6 +208,8 @@ def _evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
         state.actions.append(do.Reject(event.silo, *known))
         return
     evaluation.count(event.silo, event.metrics)
+    if event.silo in evaluation.test_silos:  # any other silo may evaluate well, and still crash in each training
+        state.membership.note_result(event.silo)
     state.actions.append(do.CountEvaluation(event.silo, event.round))
 
 

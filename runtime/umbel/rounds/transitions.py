@@ -235,9 +235,7 @@ def _while_training(state: State) -> bool:
     if attempt.standby:
         replace_finished(state, attempt)
     awaited = reversed(attempt.training)  # from its start, a dict walks over the places of all that have answered
-    verdict = attempt.verdict(
-        state.terms, state.now, state.membership.all_gone_at(awaited), state.membership.may_return
-    )
+    verdict = attempt.verdict(state.terms, state.now, state.membership.all_gone_at(awaited), state.membership)
     if verdict is not None:
         _close_attempt(state, attempt, verdict)
         return True

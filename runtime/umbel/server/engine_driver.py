@@ -115,13 +115,13 @@ class EngineDriver:
         self._handled.set()
         self._handled = asyncio.Event()
 
-    def join(self, channel: Channel, examples: int, receipt: int = 0, features: tuple[str, ...] = ()) -> None:
+    def join(self, channel: Channel, declare: pb.Declare, features: tuple[str, ...] = ()) -> None:
         """Tell the engine that a member has joined. If the job has ended, the member is told so."""
-        self.coordinator.receipts.claim(channel.silo, receipt)
+        self.coordinator.receipts.claim(channel.silo, declare.receipt)
         if self.finished.is_set():
             self._sessions.finish_one(channel, self.farewell(channel.silo))
         self.exchange.joined(channel.silo, features)
-        self.feed(ev.Joined(channel.silo, channel.number, examples))
+        self.feed(ev.Joined(channel.silo, channel.number, declare.num_examples, declare.reconnected))
 
     def take_step(self, silo: str, step: pb.SumStep) -> bool:
         """Returns False if the job has no secure sums."""

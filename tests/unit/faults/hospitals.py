@@ -87,7 +87,7 @@ class Hospital:
 
         def join(server) -> int:
             self.session = number
-            server.join(ev.Joined(self.name, number, self.examples), self._protection.features)
+            server.join(ev.Joined(self.name, number, self.examples, reconnected=True), self._protection.features)
             return number
 
         if self._world.now < self._link_is_down_until or self._world.reach(join) is None:

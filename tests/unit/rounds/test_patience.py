@@ -105,11 +105,33 @@ def test_a_silo_that_loads_its_data_gets_a_timeout_unless_the_gathering_is_set(r
 def test_a_client_that_crashes_again_and_again_while_it_loads_is_waited_for_once() -> None:
     play = long_rounds()
     play.join("s0", "s1", "s2")
-    for session in range(100, 120):
+    for session in range(100, 104):
         play.tell(ev.Loading("s3"))
-        play.wait(TIMEOUT / 20)
         play.tell(ev.Left("s3", session))
+        play.wait(300)
     assert of(play.done, do.OpenRound)
+
+
+@pytest.mark.parametrize(("reconnected", "is_awaited"), [(True, True), (False, False)])
+def test_a_link_may_drop_often_but_no_client_crash_often(play: Play, reconnected: bool, is_awaited: bool) -> None:
+    play.updates("s0", "s1", "s2")
+    for session in (100, 101):
+        play.leave("s3")
+        play.wait(300)
+        play.sessions["s3"] = session
+        play.tell(ev.Joined("s3", session, 10, reconnected))
+    play.leave("s3")
+    assert not of(play.done, do.Commit)
+    assert bool(of(play.wait(15), do.Commit)) != is_awaited
+
+
+def test_a_sampled_round_is_tried_again_with_other_silos_after_one_patience() -> None:
+    play = Play(job(10, rounds={"timeoutSeconds": TIMEOUT, "updates": 3, "overSelection": 1}))
+    play.join_all()
+    dead, *others = last(play.done, do.OpenRound).cohort
+    play.leave(dead)
+    play.updates(*others)
+    assert only(play.wait(PATIENCE), do.OpenRound).attempt == 2
 
 
 def test_members_go_on_with_their_work_only_if_the_round_is_tried_again(play: Play) -> None:

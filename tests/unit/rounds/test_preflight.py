@@ -65,6 +65,16 @@ async def test_a_silo_that_vanishes_in_its_preflight_is_waited_for_only_briefly(
     assert events[2:] == [changed("back", "gone"), changed("back")]
 
 
+async def test_a_silo_that_crashes_in_each_preflight_gets_the_patience_only_once(monkeypatch) -> None:
+    monkeypatch.setattr(preflights, "GRACE_SECONDS", 0.0)
+    told: asyncio.Queue[ev.Event] = asyncio.Queue()
+    followed = preflights.Preflights(Mock(timeout=36_000.0, patience=3_600.0), told.put_nowait)
+    for session in range(2):
+        followed.welcomed("crashing", session)
+        followed.left("crashing", session)
+    assert [await told.get() for _ in range(3)] == [changed("crashing"), changed("crashing"), changed()]
+
+
 def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
     play, undebited = Play(job(preflight=True)), frozenset(["s0"])
     play.tell(ev.PreflightChanged(frozenset(), {}, undebited))

@@ -5,12 +5,14 @@ after its session has ended: a tenth of the round's timeout, and at least `GONE_
 start of the absence, so a dead silo delays the job once, and not in every round.
 
 There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
-client has given up gets only the minimum. And one that is connected but still loads its data gets a round's timeout.
+client has given up, or keeps crashing, gets only the minimum. And one that is connected but still loads its data gets a
+round's timeout.
 """
 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +21,7 @@ from umbel.rounds.actions import EndSession
 from umbel.rounds.members.selection import select
 
 GONE_AFTER = 15.0  # seconds
+MAX_RESTARTS = 2  # of a client during its tasks, without a result in between; then it counts as crashing
 
 
 @dataclass(slots=True)
@@ -39,6 +42,7 @@ class LoadingMember:
 
     since: float
     left_at: float = math.inf
+    tries: int = 0
 
 
 class Membership:
@@ -66,6 +70,7 @@ class Membership:
         self._queued: frozenset[str] = frozenset()
         self._loading: dict[str, LoadingMember] = {}
         self._gave_up: set[str] = set()
+        self._restarts: Counter[str] = Counter()
 
     # ---- what happens to members
 
@@ -84,8 +89,21 @@ class Membership:
 
     def begin_loading(self, silo: str, now: float) -> None:
         """The time counts from the first try, so that a client that crashes while it loads is waited for only once."""
-        if self.patient and silo not in self._gave_up:
-            self._loading.setdefault(silo, LoadingMember(now)).left_at = math.inf
+        if self.patient and not self._has_failed(silo):
+            loading = self._loading.setdefault(silo, LoadingMember(now))
+            loading.left_at = math.inf
+            loading.tries += 1
+
+    def note_restart(self, silo: str) -> None:
+        """Notes that a new process of the silo's client takes over an open task."""
+        if self.patient:
+            self._restarts[silo] += 1
+
+    def note_result(self, silo: str) -> None:
+        self._restarts.pop(silo, None)
+
+    def _has_failed(self, silo: str) -> bool:
+        return silo in self._gave_up or self._restarts[silo] >= MAX_RESTARTS
 
     def give_up(self, silo: str) -> None:
         if self.patient:
@@ -216,7 +234,7 @@ class Membership:
 
     def may_return(self, silo: str) -> bool:
         """Whether a round that cannot do without this absent member should wait for it until the deadline."""
-        return self.patient and silo not in self._queued and silo not in self._gave_up
+        return self.patient and silo not in self._queued and not self._has_failed(silo)
 
     def just_left(self, now: float) -> set[str]:
         """Returns the members that have had a session, are absent now, and do not count as gone yet."""
@@ -233,7 +251,8 @@ class Membership:
         loading = self._loading.get(silo)
         if loading is None:
             return -math.inf
-        return min(loading.since + self.timeout, loading.left_at + max(GONE_AFTER, self.patience))
+        patience = max(GONE_AFTER, self.patience if loading.tries <= MAX_RESTARTS else 0.0)
+        return min(loading.since + self.timeout, loading.left_at + patience)
 
     def all_gone_at(self, silos: Iterable[str]) -> float | None:
         """Returns the time at which all ``silos`` count as gone, which may be past; None while one is connected."""
@@ -255,11 +274,11 @@ class Membership:
         """Returns when each missing member has been waited for ``patience`` seconds, at most that long after ``since``.
 
         Absence before ``since`` counts too. A dead silo therefore delays one round and not every round. One whose
-        client has given up gets at most ``for_failed``.
+        client has failed gets at most ``for_failed``.
         """
         ends_at = -math.inf
         for silo in self._missing():
-            wait = min(patience, for_failed) if silo in self._gave_up else patience
+            wait = min(patience, for_failed) if self._has_failed(silo) else patience
             ends_at = max(ends_at, min(since, self._absent_since.get(silo, since)) + wait)
         return ends_at
 

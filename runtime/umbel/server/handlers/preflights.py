@@ -41,13 +41,23 @@ class Preflights:
         self._engine = engine
         self._feed = feed
         self._running: dict[str, int] = {}  # with the silo's newest session
+        self._first_sessions: dict[str, int] = {}
+        self._overdue: set[str] = set()
         self._failed: dict[str, str] = {}
         self._undebited: dict[str, int] = {}
 
     def welcomed(self, silo: str, session: int) -> None:
-        if self.due():
-            self._running[silo] = session
-            asyncio.get_running_loop().call_later(longest_seconds(self._engine.timeout), self._forget, silo, session)
+        """The limit counts from a silo's first session, or a client that crashes again and again would renew it."""
+        if not self.due() or silo in self._overdue:
+            return
+        self._running[silo] = session
+        if self._first_sessions.setdefault(silo, session) == session:
+            asyncio.get_running_loop().call_later(longest_seconds(self._engine.timeout), self._stop_waiting, silo)
+        self._tell()
+
+    def _stop_waiting(self, silo: str) -> None:
+        self._overdue.add(silo)
+        if self._running.pop(silo, None) is not None:
             self._tell()
 
     def passed(self, silo: str) -> None:
@@ -74,7 +84,8 @@ class Preflights:
             del self._undebited[silo]
             self._tell()
         if self._running.get(silo) == session:
-            grace = max(GRACE_SECONDS, self._engine.patience)
+            is_first = self._first_sessions[silo] == session
+            grace = max(GRACE_SECONDS, self._engine.patience if is_first else 0.0)
             asyncio.get_running_loop().call_later(grace, self._forget, silo, session)
 
     def _forget(self, silo: str, session: int) -> None:

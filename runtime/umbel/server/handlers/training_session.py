@@ -153,7 +153,7 @@ class TrainingSession(MemberSession):
             self._sessions.silos.runs_other_code(self._silo)
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
-        self._driver.join(channel, declare.num_examples, declare.receipt, self._features)
+        self._driver.join(channel, declare, self._features)
         self._driver.preflights.declared(self._silo, channel.number, undebited=declare.undebited)
         return None
 
