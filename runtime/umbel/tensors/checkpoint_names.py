@@ -17,10 +17,12 @@ def without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mappin
     """Returns the arrays with the app's names, if the file's names differ only by a prefix that all have. Wrappers add
     one, such as ``module.`` or ``_orig_mod.``."""
     parts = min(arrays, default="").split(".")
-    for prefix in ("".join(f"{part}." for part in parts[:length]) for length in range(len(parts))):
-        short = {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
-        if len(short) == len(arrays) and names <= {aliases.get(name, name) for name in short}:
-            return short
+    # A common prefix begins every name, so any one name gives the candidates: for "a.b.c" they are "", "a." and "a.b.".
+    for length in range(len(parts)):
+        prefix = "".join(f"{part}." for part in parts[:length])
+        renamed = {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
+        if len(renamed) == len(arrays) and names <= {aliases.get(name, name) for name in renamed}:
+            return renamed
     return arrays
 
 
@@ -29,7 +31,7 @@ def untied(arrays: Mapping[str, Array], tied: Iterable[Sequence[str]]) -> str:
     for names in tied:
         stored = [name for name in names if name in arrays]
         for other in stored[1:]:
-            if not _equal(arrays[stored[0]], arrays[other]):
+            if not _are_equal(arrays[stored[0]], arrays[other]):
                 return (
                     f"has different values for {stored[0]!r} and {other!r}, which your model ties; untie them in your "
                     "code, as `from_pretrained` does, or remove one from the checkpoint"
@@ -37,20 +39,20 @@ def untied(arrays: Mapping[str, Array], tied: Iterable[Sequence[str]]) -> str:
     return ""
 
 
-def _equal(one: Array, other: Array) -> bool:
+def _are_equal(one: Array, other: Array) -> bool:
     left = one.reshape(-1)
     right = other.reshape(-1)
     starts = range(0, one.size, BLOCK)
     return one.shape == other.shape and all(np.array_equal(left[n : n + BLOCK], right[n : n + BLOCK]) for n in starts)
 
 
-def more_layers(stored: Iterable[str], own: Collection[str]) -> str:
+def more_layers(stored: Iterable[str], model_names: Collection[str]) -> str:
     """Returns the fault if a checkpoint has a layer that the model lacks, or else "". Such a tensor is named like one
-    of the model's ``own``, but with an index that the model does not have there."""
-    kinds = {INDEX.sub("#", name) for name in own}
-    layers = {layer for name in own for layer in _layers(name)}
+    of the model's, but with an index that the model does not have there."""
+    name_patterns = {INDEX.sub("#", name) for name in model_names}
+    layers = {layer for name in model_names for layer in _list_layers(name)}
     for name in sorted(stored):
-        if INDEX.sub("#", name) in kinds and not layers.issuperset(_layers(name)):
+        if INDEX.sub("#", name) in name_patterns and not layers.issuperset(_list_layers(name)):
             return (
                 f"has more layers than your model, such as that of {name!r}; name a checkpoint of this model, or "
                 "remove spec.model.initial and load it in your code"
@@ -58,5 +60,6 @@ def more_layers(stored: Iterable[str], own: Collection[str]) -> str:
     return ""
 
 
-def _layers(name: str) -> list[str]:
+def _list_layers(name: str) -> list[str]:
+    """For "blocks.3.mlp.0.weight", returns "blocks.3" and "blocks.3.mlp.0"."""
     return [name[: index.end()] for index in INDEX.finditer(name)]

@@ -9,7 +9,7 @@ off goes on from any byte. The same holds for a model.
                one of the two integers next to 127·x/m, at random, so that its mean is right. The block begins with
                m/127 as a float32.
     int4       half a byte a value, and 2 bytes for each 64 values; see `int4`
-    topk       only the largest values of each block, one of 16: first their places in the block, ascending and as
+    topk       only the largest values of each block, one of 16: first their indices in the block, ascending and as
                uint16, and then the values as bfloat16. All others are 0.
 
 A block has 1,024 values, but the last one of a region has 8 to 1,031. Regions with fewer than 8 values are not encoded.
@@ -42,12 +42,12 @@ MODEL_DIFFERENCES = "model-differences"  # the feature in Welcome of a job whose
 ENCODED_MODELS = "encoded-models"  # the feature in Hello of clients that can decode a model
 BLOCK = 1024
 INT4_BLOCKS = 256  # that are worked on at a time, so that the many passes over them stay in the cache
-FEWEST = 8  # values in a block: fewer would take more bytes than before
+MIN_BLOCK = 8  # values in a block: fewer would take more bytes than before
 SMALLEST_TENSOR = 256  # values
 SCALE_BYTES = 4
 LEVELS = 127
-LARGEST = 16  # one of so many values is sent
-# The mean square of the errors, where every place between two steps is as likely as another.
+TOPK_ONE_IN = 16  # one of so many values is sent
+# The mean square of the errors, if values are spread evenly between two steps.
 INT8_SQUARES = 1 / 6  # × scale²: a value at the part f of the way is rounded up with the chance f, which gives f·(1−f)
 BFLOAT16_SQUARES = 2**-14 / 24  # × value²: steps of 2⁻⁷ to 2⁻⁸ of the value, and rounded to the nearest
 
@@ -73,7 +73,9 @@ def agreed(codec: str, features: Collection[str], layout: Layout) -> str:
     """Returns the job's codec for a client with these features. A model of small tensors is exact for every client."""
     if codec != INT8_TENSORS or INT8_TENSORS in features:
         return codec
-    return INT8 if encoded_length(codec, layout) < layout.nbytes else ""
+    # An older client knows only plain int8, which would round the small tensors too.
+    has_large_tensors = encoded_length(codec, layout) < layout.nbytes
+    return INT8 if has_large_tensors else ""
 
 
 def accepted(codec: str) -> tuple[str, ...]:
@@ -84,7 +86,8 @@ def accepted(codec: str) -> tuple[str, ...]:
 def encoded_length(codec: str, layout: Layout) -> int:
     """Returns the length of an encoded update in bytes. ``codec``: one of `CODECS`, or empty for none."""
     return sum(
-        _length(codec, region) if _encoded(codec, region) else _raw(region) for region in _regions(codec, layout)
+        _encoded_bytes(codec, region) if _is_encoded(codec, region) else _raw_bytes(region)
+        for region in _list_regions(codec, layout)
     )
 
 
@@ -93,40 +96,42 @@ def encode(codec: str, layout: Layout, frames: Iterator[memoryview]) -> Iterator
 
     The same update always gives the same bytes, because its first piece is the seed of the random numbers.
     """
-    encoder: _Encoder | None = None
+    encoder: _StreamEncoder | None = None
     for frame in frames:
         if encoder is None:
-            encoder = _Encoder(codec, _regions(codec, layout), xxhash.xxh3_64_intdigest(frame))
-        made = b"".join(encoder.add(frame))
-        if made:
-            yield memoryview(made)
+            encoder = _StreamEncoder(codec, _list_regions(codec, layout), seed=xxhash.xxh3_64_intdigest(frame))
+        output = b"".join(encoder.feed(frame))
+        if output:
+            yield memoryview(output)
 
 
 def decode(codec: str, layout: Layout, buffer: Flat) -> float:
-    """Decode an update in place. Its encoded bytes are at the end of ``buffer``, which has the layout's length.
+    """Decodes an update in place. Its encoded bytes are at the end of ``buffer``, which has the layout's length.
 
     Returns the sum of the squares of the errors that rounding has made. It is estimated from the steps between two
     values that the codec can express, as if the true values were anywhere between them. What topk and int4 leave out
     is no error, because it comes later.
 
-    No byte is overwritten before it was read, because no part of an update is longer after encoding than before.
-    Copies are overwritten, so that nothing of the update stays in memory.
+    No byte is overwritten before it was read, because no part of an update is longer after encoding than before. For
+    example, 1,000 float32 values in bfloat16 arrive in bytes 2,000 to 3,999. Value n is read at byte 2,000 + 2n and
+    written at byte 4n, which catches up only at the end. Copies are overwritten, so that nothing of the update stays in
+    memory.
     """
-    place = len(buffer) - encoded_length(codec, layout)
-    squares = 0.0
-    for region in _regions(codec, layout):
+    offset = len(buffer) - encoded_length(codec, layout)
+    squared_error = 0.0
+    for region in _list_regions(codec, layout):
         values: NDArray[Any] = region.of(buffer)
-        if not _encoded(codec, region):
-            length = _raw(region)
-            _move(buffer[place : place + length], buffer[region.start : region.stop])
+        if not _is_encoded(codec, region):
+            length = _raw_bytes(region)
+            _move_forward(buffer[offset : offset + length], buffer[region.start : region.stop])
         elif codec == BFLOAT16:
             length = 2 * region.count
-            squares += _decode_bfloat16(buffer[place : place + length], values)
+            squared_error += _decode_bfloat16(buffer[offset : offset + length], values)
         else:
-            length = _length(codec, region)
-            squares += _decode_blocks(codec, buffer[place : place + length], values)
-        place += length
-    return squares
+            length = _encoded_bytes(codec, region)
+            squared_error += _decode_blocks(codec, buffer[offset : offset + length], values)
+        offset += length
+    return squared_error
 
 
 def decode_stream(
@@ -136,37 +141,44 @@ def decode_stream(
 
     ``read_into``: fills its argument with the next encoded bytes. ``write``: takes the next decoded bytes.
     """
-    squares = 0.0
-    for region, values, place, is_encoded in pieces(codec, layout):
-        piece = Layout.build([("piece", region.dtype, (values.stop - values.start,), region.buffer)])
-        buffer = piece.empty()
+    # `pieces` has already chosen the tensors to encode, and the last piece of a large one may look like a small one.
+    piece_codec = INT8 if codec == INT8_TENSORS else codec
+    squared_error = 0.0
+    for piece in pieces(codec, layout):
+        count = piece.values.stop - piece.values.start
+        length = piece.bytes.stop - piece.bytes.start
+        piece_layout = Layout.build([("piece", piece.region.dtype, (count,), piece.region.buffer)])
+        buffer = piece_layout.empty()
         try:
-            read_into(buffer[place.start - place.stop :])
-            squares += decode(INT8 if codec == INT8_TENSORS else codec, piece, buffer) if is_encoded else 0.0
+            read_into(buffer[-length:])
+            if piece.is_encoded:
+                squared_error += decode(piece_codec, piece_layout, buffer)
             write(buffer.data)
         finally:
             buffer.fill(0)
-    return squares
+    return squared_error
 
 
 def pieces(codec: str, layout: Layout) -> Iterator[Piece]:
     """Yields the pieces of a layout. Each is encoded like a region of its own."""
-    most = BLOCK * _blocks_at_once(codec)
-    place = 0
-    for region in _regions(codec, layout):
-        is_encoded = _encoded(codec, region)
-        done = 0
-        while left := region.count - done:
-            part = Region(region.dtype, region.buffer, 0, left if left < most + FEWEST else most)
-            length = _length(codec, part) if is_encoded else _raw(part)
-            yield Piece(region, slice(done, done + part.count), slice(place, place + length), is_encoded)
-            done = done + part.count
-            place = place + length
+    usual_count = BLOCK * _blocks_at_once(codec)
+    offset = 0
+    for region in _list_regions(codec, layout):
+        is_encoded = _is_encoded(codec, region)
+        start = 0
+        while remaining := region.count - start:
+            # A rest that is too short for a block of its own stays in the last piece.
+            count = remaining if remaining < usual_count + MIN_BLOCK else usual_count
+            part = Region(region.dtype, region.buffer, 0, count)
+            length = _encoded_bytes(codec, part) if is_encoded else _raw_bytes(part)
+            yield Piece(region, slice(start, start + count), slice(offset, offset + length), is_encoded)
+            start += count
+            offset += length
 
 
 def encode_values(codec: str, values: NDArray[Any]) -> Flat:
     """Returns the bytes of an encoded piece."""
-    if codec == INT4 and len(values) % BLOCK == 0:
+    if codec == INT4 and len(values) % BLOCK == 0:  # whole blocks need none of the stream encoder's copies
         return np.frombuffer(int4.pack(values.astype(np.float32, copy=False).reshape(-1, BLOCK)), np.uint8)
     return encoded(codec, Layout.of({"piece": values}), values.view(np.uint8))
 
@@ -183,101 +195,106 @@ def encoded(codec: str, layout: Layout, buffer: Flat, allocate: Allocate | None 
     frames = (buffer.data[start : start + FRAME_BYTES] for start in range(0, len(buffer), FRAME_BYTES))
     if allocate is None:
         return np.frombuffer(b"".join(encode(codec, layout, frames)), np.uint8)
-    whole = allocate(encoded_length(codec, layout))
+    output = allocate(encoded_length(codec, layout))
     start = 0
     for piece in encode(codec, layout, frames):
-        whole[start : start + len(piece)] = np.frombuffer(piece, np.uint8)
+        output[start : start + len(piece)] = np.frombuffer(piece, np.uint8)
         start += len(piece)
-    return whole
+    return output
 
 
 def as_sent(codec: str, layout: Layout, buffer: Flat) -> float:
-    """Change an update or a model in place to what the other side would get. Returns the same as `decode`."""
-    made = encoded(codec, layout, buffer)
-    buffer[len(buffer) - len(made) :] = made
+    """Changes an update or a model in place to what the other side would get. Returns the same as `decode`."""
+    sent = encoded(codec, layout, buffer)
+    buffer[len(buffer) - len(sent) :] = sent
     return decode(codec, layout, buffer)
 
 
 def usual_error(codec: str) -> float:
     """Returns the error that rounding makes in an update with normally distributed values, as a part of their norm."""
-    layout = Layout.build([("w", "float32", (BLOCK * LARGEST,), False)])
-    values = np.random.default_rng(0).standard_normal(BLOCK * LARGEST, np.float32)
-    squares = float(np.dot(values, values))
-    return math.sqrt(as_sent(codec, layout, values.view(np.uint8)) / squares)
+    count = 16 * BLOCK
+    layout = Layout.build([("w", "float32", (count,), False)])
+    values = np.random.default_rng(0).standard_normal(count, np.float32)
+    squared_norm = float(np.dot(values, values))
+    return math.sqrt(as_sent(codec, layout, values.view(np.uint8)) / squared_norm)
 
 
-class _Encoder:
+class _StreamEncoder:
     """An encoder that gets the bytes of an update in pieces of any length."""
 
     def __init__(self, codec: str, regions: Sequence[Region], seed: int) -> None:
         self._codec = codec
         self._regions = iter(regions)
         self._random = np.random.default_rng(seed)
-        self._rest = b""  # the beginning of an incomplete block
-        self._next_region()
+        self._pending = b""  # the beginning of an incomplete block
+        self._begin_next_region()
 
-    def _next_region(self) -> None:
+    def _begin_next_region(self) -> None:
         self._region = next(self._regions, None)
-        self._left = _raw(self._region) if self._region else 0  # bytes of the region that have not come yet
+        self._missing_bytes = _raw_bytes(self._region) if self._region else 0  # of the region
 
-    def add(self, piece: memoryview) -> Iterator[bytes | memoryview]:
-        while len(piece) and self._region is not None:
-            here = piece[: self._left]
-            piece = piece[self._left :]
-            self._left -= len(here)
-            yield from self._encoded(self._region, here)
-            if not self._left:
-                self._next_region()
+    def feed(self, data: memoryview) -> Iterator[bytes | memoryview]:
+        """Yields the encoded form of all blocks that ``data`` completes."""
+        while len(data) and self._region is not None:
+            in_region = data[: self._missing_bytes]
+            data = data[self._missing_bytes :]
+            self._missing_bytes -= len(in_region)
+            yield from self._encode_part(self._region, in_region)
+            if not self._missing_bytes:
+                self._begin_next_region()
 
-    def _encoded(self, region: Region, here: memoryview) -> Iterator[bytes | memoryview]:
-        if not _encoded(self._codec, region):
-            yield here
+    def _encode_part(self, region: Region, part: memoryview) -> Iterator[bytes | memoryview]:
+        if not _is_encoded(self._codec, region):
+            yield part
             return
-        size = np.dtype(region.dtype).itemsize
-        data = self._rest + here if self._rest else here
-        ready = len(data) // size
-        if self._left:  # the last block waits until it is complete
-            later = (len(data) + self._left) // size - _last_block(region.count)
-            ready = min(ready, later) // BLOCK * BLOCK
-        self._rest = bytes(data[ready * size :])
-        values: Floats = np.frombuffer(data[: ready * size], region.dtype).astype(np.float32, copy=False)
+        itemsize = np.dtype(region.dtype).itemsize
+        data = self._pending + part if self._pending else part
+        ready = len(data) // itemsize
+        if self._missing_bytes:
+            # Only whole blocks are ready. The region's last block may be longer than the others, so it waits until
+            # the region is complete.
+            before_last_block = (len(data) + self._missing_bytes) // itemsize - _last_block_size(region.count)
+            ready = min(ready, before_last_block) // BLOCK * BLOCK
+        self._pending = bytes(data[ready * itemsize :])
+        values: Floats = np.frombuffer(data[: ready * itemsize], region.dtype).astype(np.float32, copy=False)
         if self._codec == BFLOAT16:
             with np.errstate(over="ignore"):  # the server refuses infinity
                 yield values.astype("bfloat16").tobytes()
             return
-        last = 0 if self._left else _last_block(ready)
-        encoded = {TOPK: _largest, INT4: int4.pack}.get(self._codec, self._int8)
-        if ready > last:
-            yield encoded(values[: ready - last].reshape(-1, BLOCK))
-        if last:
-            yield encoded(values[ready - last :].reshape(1, last))
+        last_size = 0 if self._missing_bytes else _last_block_size(ready)
+        encode_blocks = {TOPK: _encode_topk, INT4: int4.pack}.get(self._codec, self._encode_int8)
+        if ready > last_size:
+            yield encode_blocks(values[: ready - last_size].reshape(-1, BLOCK))
+        if last_size:
+            yield encode_blocks(values[ready - last_size :].reshape(1, last_size))
 
-    def _int8(self, blocks: Floats) -> bytes:
+    def _encode_int8(self, blocks: Floats) -> bytes:
         """Each row is a block."""
         with np.errstate(all="ignore"):  # the server refuses what is not finite
             scales = np.abs(blocks).max(axis=1) / np.float32(LEVELS)
-            wanted = blocks / np.where(scales == 0, np.float32(1), scales)[:, np.newaxis]
-            wanted += self._random.random(blocks.shape, np.float32)
-            np.floor(wanted, out=wanted)
-            np.clip(np.nan_to_num(wanted, copy=False), -LEVELS, LEVELS, out=wanted)
+            levels = blocks / np.where(scales == 0, np.float32(1), scales)[:, np.newaxis]
+            # Stochastic rounding: 2.3 becomes 3 with a chance of 0.3, and otherwise 2.
+            levels += self._random.random(blocks.shape, np.float32)
+            np.floor(levels, out=levels)
+            np.clip(np.nan_to_num(levels, copy=False), -LEVELS, LEVELS, out=levels)
         rows = np.empty((len(blocks), SCALE_BYTES + blocks.shape[1]), np.uint8)
         rows[:, :SCALE_BYTES] = scales.astype(np.float32).reshape(-1, 1).view(np.uint8)
-        rows[:, SCALE_BYTES:] = wanted.astype(np.int8).view(np.uint8)
+        rows[:, SCALE_BYTES:] = levels.astype(np.int8).view(np.uint8)
         return rows.tobytes()
 
 
-def _largest(blocks: Floats) -> bytes:
+def _encode_topk(blocks: Floats) -> bytes:
     """Encodes the largest values of each row, which is a block. A NaN counts as the largest, so that the server sees
     it."""
-    count = -(-blocks.shape[1] // LARGEST)
-    places = np.sort(np.argpartition(np.abs(blocks), -count, axis=1)[:, -count:], axis=1)
+    k = math.ceil(blocks.shape[1] / TOPK_ONE_IN)
+    indices = np.sort(np.argpartition(np.abs(blocks), -k, axis=1)[:, -k:], axis=1)
     with np.errstate(over="ignore"):  # the server refuses infinity
-        values = np.take_along_axis(blocks, places, axis=1).astype("bfloat16")
-    return np.concatenate([places.astype(np.uint16).view(np.uint8), values.view(np.uint8)], axis=1).tobytes()
+        values = np.take_along_axis(blocks, indices, axis=1).astype("bfloat16")
+    return np.concatenate([indices.astype(np.uint16).view(np.uint8), values.view(np.uint8)], axis=1).tobytes()
 
 
-def _move(data: Flat, into: Flat) -> None:
-    """``into`` begins before ``data`` and may overlap it."""
+def _move_forward(data: Flat, into: Flat) -> None:
+    """``into`` begins before ``data`` and may overlap it. NumPy would make a copy of its own, which nobody erases."""
     for start in range(0, len(data), FRAME_BYTES):
         piece = data[start : start + FRAME_BYTES].copy()
         into[start : start + FRAME_BYTES] = piece
@@ -285,45 +302,49 @@ def _move(data: Flat, into: Flat) -> None:
 
 
 def _decode_bfloat16(data: Flat, into: NDArray[Any]) -> float:
-    squares = 0.0
-    for start in range(0, len(into), BLOCK * BLOCK):
-        piece = data[2 * start : 2 * (start + BLOCK * BLOCK)].copy()
+    at_once = BLOCK * BLOCK  # values
+    squared_error = 0.0
+    for start in range(0, len(into), at_once):
+        piece = data[2 * start : 2 * (start + at_once)].copy()
         values = piece.view("bfloat16").astype(np.float32)
         with np.errstate(all="ignore"):  # the server refuses what is not finite
-            into[start : start + BLOCK * BLOCK] = values
-            squares += float(np.dot(values, values)) * BFLOAT16_SQUARES
+            into[start : start + at_once] = values
+            squared_error += float(np.dot(values, values)) * BFLOAT16_SQUARES
         for copy in (piece, values):
             copy.fill(0)
-    return squares
+    return squared_error
 
 
 def _decode_blocks(codec: str, data: Flat, into: NDArray[Any]) -> float:
-    decoded = {TOPK: _decode_largest, INT4: int4.unpack}.get(codec, _decode_int8)
-    last = _last_block(len(into))
-    whole = _block_length(codec, BLOCK)
-    blocks = (len(into) - last) // BLOCK
-    squares = 0.0
+    """Decodes a region: its whole blocks, many at a time, and then the last one, which has a size of its own."""
+    decode_copy = {TOPK: _decode_topk, INT4: int4.unpack}.get(codec, _decode_int8)
+    last_size = _last_block_size(len(into))
+    block_bytes = _block_bytes(codec, BLOCK)
+    blocks = (len(into) - last_size) // BLOCK
     at_once = _blocks_at_once(codec)
+    squared_error = 0.0
+    # The decoders get copies, because ``into`` may overlap ``data``, and because they erase their input.
     for start in range(0, blocks, at_once):
         stop = min(blocks, start + at_once)
-        squares += decoded(data[start * whole : stop * whole].copy(), into[start * BLOCK : stop * BLOCK], BLOCK)
-    return squares + decoded(data[blocks * whole :].copy(), into[blocks * BLOCK :], last)
+        copy = data[start * block_bytes : stop * block_bytes].copy()
+        squared_error += decode_copy(copy, into[start * BLOCK : stop * BLOCK], BLOCK)
+    return squared_error + decode_copy(data[blocks * block_bytes :].copy(), into[blocks * BLOCK :], last_size)
 
 
-def _decode_largest(data: Flat, into: NDArray[Any], size: int) -> float:
-    """``data``: whole blocks with ``size`` values each. It is overwritten. A place outside its block makes the block's
+def _decode_topk(data: Flat, into: NDArray[Any], size: int) -> float:
+    """``data``: whole blocks with ``size`` values each. It is overwritten. An index outside its block makes the block's
     first value NaN, which the server refuses."""
-    rows = data.reshape(-1, _block_length(TOPK, size))
+    rows = data.reshape(-1, _block_bytes(TOPK, size))
     half = rows.shape[1] // 2
-    places = np.ascontiguousarray(rows[:, :half]).view(np.uint16).astype(np.int64)
+    indices = np.ascontiguousarray(rows[:, :half]).view(np.uint16).astype(np.int64)
     values = np.ascontiguousarray(rows[:, half:]).view("bfloat16").astype(np.float32)
     blocks = np.zeros((len(rows), size), np.float32)
-    wrong = places >= size
-    np.put_along_axis(blocks, np.where(wrong, 0, places), values, axis=1)
-    blocks[wrong.any(axis=1), 0] = np.nan
+    is_outside = indices >= size
+    np.put_along_axis(blocks, np.where(is_outside, 0, indices), values, axis=1)
+    blocks[is_outside.any(axis=1), 0] = np.nan
     with np.errstate(all="ignore"):
         into[:] = blocks.reshape(-1)
-    for copy in (data, places, values, blocks):
+    for copy in (data, indices, values, blocks):
         copy.fill(0)
     return 0.0
 
@@ -335,22 +356,24 @@ def _decode_int8(data: Flat, into: NDArray[Any], size: int) -> float:
     with np.errstate(all="ignore"):
         values = rows[:, SCALE_BYTES:].view(np.int8) * scales
         into[:] = values.reshape(-1)
-        squares = size * float(np.square(scales, dtype=np.float64).sum()) * INT8_SQUARES
+        squared_error = size * float(np.square(scales, dtype=np.float64).sum()) * INT8_SQUARES
     for copy in (data, scales, values):
         copy.fill(0)
-    return squares
+    return squared_error
 
 
 def _blocks_at_once(codec: str) -> int:
     return INT4_BLOCKS if codec == INT4 else BLOCK
 
 
-def _last_block(count: int) -> int:
-    """Returns how many of so many values are in the last block."""
-    return count - BLOCK * (max(1, -(-(count - FEWEST + 1) // BLOCK)) - 1)
+def _last_block_size(count: int) -> int:
+    """Returns how many of so many values are in the last block: 1,031 of 2,055, but 8 of 2,056."""
+    blocks = max(1, -(-(count - MIN_BLOCK + 1) // BLOCK))
+    return count - BLOCK * (blocks - 1)
 
 
-def _regions(codec: str, layout: Layout) -> Sequence[Region]:
+def _list_regions(codec: str, layout: Layout) -> Sequence[Region]:
+    """Returns the runs of values that a codec cuts into blocks."""
     if codec != INT8_TENSORS:
         return layout.regions
     return [
@@ -358,27 +381,31 @@ def _regions(codec: str, layout: Layout) -> Sequence[Region]:
     ]
 
 
-def _encoded(codec: str, region: Region) -> bool:
+def _is_encoded(codec: str, region: Region) -> bool:
     if not region.trained or not codec:
         return False
     if codec == INT8_TENSORS:
         return region.count >= SMALLEST_TENSOR
-    return region.dtype not in HALVES if codec == BFLOAT16 else region.count >= FEWEST
+    if codec == BFLOAT16:
+        return region.dtype not in HALVES
+    return region.count >= MIN_BLOCK
 
 
-def _length(codec: str, region: Region) -> int:
+def _encoded_bytes(codec: str, region: Region) -> int:
     if codec == BFLOAT16:
         return 2 * region.count
-    last = _last_block(region.count)
-    return (region.count - last) // BLOCK * _block_length(codec, BLOCK) + _block_length(codec, last)
+    last_size = _last_block_size(region.count)
+    return (region.count - last_size) // BLOCK * _block_bytes(codec, BLOCK) + _block_bytes(codec, last_size)
 
 
-def _block_length(codec: str, size: int) -> int:
+def _block_bytes(codec: str, size: int) -> int:
     """Returns the bytes of a block with so many values."""
     if codec == INT4:
         return int4.block_length(size)
-    return 4 * -(-size // LARGEST) if codec == TOPK else size + SCALE_BYTES
+    if codec == TOPK:
+        return 4 * math.ceil(size / TOPK_ONE_IN)  # an index and a value, of 2 bytes each
+    return SCALE_BYTES + size
 
 
-def _raw(region: Region) -> int:
+def _raw_bytes(region: Region) -> int:
     return region.stop - region.start

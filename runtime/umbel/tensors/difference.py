@@ -8,7 +8,7 @@ many tensors there are.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -21,52 +21,59 @@ Flat = NDArray[np.uint8]
 
 @dataclass(frozen=True, slots=True)
 class Segment:
-    """A run of ``count`` values that begin at byte ``up`` of the update and at byte ``down`` of the model."""
+    """A run of ``count`` values that are neighbors both in the update and in the model. Offsets are in bytes."""
 
-    up: int
-    down: int
+    update_offset: int
+    model_offset: int
     count: int
-    up_dtype: np.dtype[np.generic]
-    down_dtype: np.dtype[np.generic]
+    update_dtype: np.dtype[np.generic]
+    model_dtype: np.dtype[np.generic]
     trained: bool
 
     @property
-    def end(self) -> int:
-        return self.up + self.count * self.up_dtype.itemsize
+    def update_end(self) -> int:
+        return self.update_offset + self.count * self.update_dtype.itemsize
+
+    @property
+    def model_end(self) -> int:
+        return self.model_offset + self.count * self.model_dtype.itemsize
 
     def of_update(self, update: Flat) -> NDArray[Any]:
-        return update[..., self.up : self.end].view(self.up_dtype)
+        return update[..., self.update_offset : self.update_end].view(self.update_dtype)
 
     def of_model(self, model: Flat) -> NDArray[Any]:
-        return model[..., self.down : self.down + self.count * self.down_dtype.itemsize].view(self.down_dtype)
+        return model[..., self.model_offset : self.model_end].view(self.model_dtype)
 
     def continues_in(self, other: Segment) -> bool:
-        """Whether ``other`` begins where this segment ends, in both layouts."""
-        alike = (self.up_dtype, self.down_dtype, self.trained) == (other.up_dtype, other.down_dtype, other.trained)
-        return alike and other.up == self.end and other.down == self.down + self.count * self.down_dtype.itemsize
+        """Whether ``other`` is of the same kind, and begins where this segment ends in both layouts."""
+        same_dtypes = (self.update_dtype, self.model_dtype) == (other.update_dtype, other.model_dtype)
+        is_adjacent = (self.update_end, self.model_end) == (other.update_offset, other.model_offset)
+        return same_dtypes and self.trained == other.trained and is_adjacent
 
 
 def segments(down: Layout, up: Layout) -> tuple[Segment, ...]:
-    """Returns how to fill the update's layout from the model's. Raises LayoutError if the model lacks a tensor of the
-    update."""
-    source = {t.name: t for t in down.tensors}
-    found: list[Segment] = []
-    for t in up.tensors:
-        if t.name not in source or source[t.name].shape != t.shape:
-            raise LayoutError(f"the update's layout asks for {t.name!r}, which the model does not have in that shape")
-        segment = _segment(source[t.name], t)
-        if found and found[-1].continues_in(segment):
-            last = found.pop()
-            segment = Segment(last.up, last.down, last.count + t.count, last.up_dtype, last.down_dtype, last.trained)
-        if segment.count:
-            found.append(segment)
-    return tuple(found)
+    """Returns how to fill the update's layout ``up`` from the model's layout ``down``. Raises LayoutError if the model
+    lacks a tensor of the update."""
+    model_tensors = {tensor.name: tensor for tensor in down.tensors}
+    merged: list[Segment] = []
+    for tensor in up.tensors:
+        source = model_tensors.get(tensor.name)
+        if source is None or source.shape != tensor.shape:
+            raise LayoutError(
+                f"the update's layout asks for {tensor.name!r}, which the model does not have in that shape"
+            )
+        segment = _make_segment(source, tensor)
+        if merged and merged[-1].continues_in(segment):
+            merged[-1] = replace(merged[-1], count=merged[-1].count + segment.count)
+        elif segment.count:
+            merged.append(segment)
+    return tuple(merged)
 
 
-def _segment(source: Tensor, target: Tensor) -> Segment:
-    trained = not target.buffer and target.dtype in FLOATS
-    dtypes = np.dtype(target.dtype), np.dtype(source.dtype)
-    return Segment(target.offset, source.offset, target.count, *dtypes, trained)
+def _make_segment(in_model: Tensor, in_update: Tensor) -> Segment:
+    trained = not in_update.buffer and in_update.dtype in FLOATS
+    dtypes = np.dtype(in_update.dtype), np.dtype(in_model.dtype)
+    return Segment(in_update.offset, in_model.offset, in_update.count, *dtypes, trained)
 
 
 class Difference:
@@ -88,44 +95,43 @@ class Difference:
         for start in range(0, self._length, FRAME_BYTES):
             stop = min(start + FRAME_BYTES, self._length)
             for segment in self._segments:
-                if segment.up < stop and segment.end > start:
-                    first = max(start, segment.up)
-                    last = min(stop, segment.end)
-                    size = segment.up_dtype.itemsize
-                    part = slice((first - segment.up) // size, (last - segment.up) // size)
-                    out = self._frame[first - start : last - start].view(segment.up_dtype)
-                    self._fill(
-                        segment,
-                        segment.of_model(local)[part],
-                        segment.of_model(model)[part],
-                        out,
-                        gradients,
-                        buffer_values,
-                    )
+                # The bytes of the update that are both in this segment and in this frame.
+                first = max(start, segment.update_offset)
+                last = min(stop, segment.update_end)
+                if first >= last:
+                    continue
+                itemsize = segment.update_dtype.itemsize
+                part = slice((first - segment.update_offset) // itemsize, (last - segment.update_offset) // itemsize)
+                out = self._frame[first - start : last - start].view(segment.update_dtype)
+                result, received = segment.of_model(local)[part], segment.of_model(model)[part]
+                _write_update(segment, result, received, out, gradients=gradients, buffer_values=buffer_values)
             yield self._frame[: stop - start].data
 
     def rows(self, local: Flat, model: Flat, gradients: Sequence[bool], out: Flat, *, buffer_values: bool) -> None:
         """Writes one whole update into each row of ``out``. ``model``: one for all, or a row for each."""
         for segment in self._segments:
-            mine = segment.of_model(local)
-            values = segment.of_update(out)
-            self._fill(segment, mine, segment.of_model(model), values, False, buffer_values)
+            results = segment.of_model(local)
+            updates = segment.of_update(out)
+            # All rows are subtracted at once, and those that hold gradients are then written again.
+            received = segment.of_model(model)
+            _write_update(segment, results, received, updates, gradients=False, buffer_values=buffer_values)
             if segment.trained and any(gradients):
-                values[list(gradients)] = -mine[list(gradients)]
+                updates[list(gradients)] = -results[list(gradients)]
 
-    def _fill(
-        self,
-        segment: Segment,
-        mine: NDArray[Any],
-        theirs: NDArray[Any],
-        out: NDArray[Any],
-        gradients: bool,
-        values: bool,
-    ) -> None:
-        if gradients and segment.trained:
-            np.negative(mine, out=out)
-        elif values and not segment.trained and is_float(out.dtype):
-            out[...] = mine
-        else:
-            with np.errstate(all="ignore"):  # the server refuses values that are out of range
-                np.subtract(mine.astype(out.dtype, copy=False), theirs.astype(out.dtype, copy=False), out=out)
+
+def _write_update(
+    segment: Segment,
+    result: NDArray[Any],
+    received: NDArray[Any],
+    out: NDArray[Any],
+    *,
+    gradients: bool,
+    buffer_values: bool,
+) -> None:
+    if gradients and segment.trained:
+        np.negative(result, out=out)
+    elif buffer_values and not segment.trained and is_float(out.dtype):
+        out[...] = result
+    else:
+        with np.errstate(all="ignore"):  # the server refuses values that are out of range
+            np.subtract(result.astype(out.dtype, copy=False), received.astype(out.dtype, copy=False), out=out)

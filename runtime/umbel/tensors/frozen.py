@@ -22,17 +22,17 @@ def digest(array: Array) -> str:
     return hashed.hexdigest()
 
 
-def difference(told: Mapping[str, str], made: Mapping[str, str]) -> str:
+def difference(at_server: Mapping[str, str], in_silo: Mapping[str, str]) -> str:
     """Describes in one line how this silo's frozen weights differ from the server's. Returns "" if they are the same.
 
-    ``told`` has the server's digests by name, ``made`` those of this silo.
+    Both arguments have digests by name.
     """
-    other = [name for name, value in told.items() if made.get(name) != value]
-    if not other:
+    differing = [name for name, expected in at_server.items() if in_silo.get(name) != expected]
+    if not differing:
         return ""
-    first = other[0]
-    count = f"{len(other)} of {len(told)}"
-    if first not in made:
+    first = differing[0]
+    count = f"{len(differing)} of {len(at_server)}"
+    if first not in in_silo:
         return f"{first!r} is frozen at the server, but not in this silo's model; run the same code"
     return f"the frozen weights of this silo are not those of the server ({count} differ, {first!r} first); {REMEDY}"
 

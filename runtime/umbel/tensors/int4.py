@@ -3,7 +3,9 @@
 Each 64 values share a scale, so that an outlier costs few of them their precision. That makes 4.25 bits a value. The
 rounding is to the nearest level, and biased, so the sender has to add the rounding error to its next update.
 
-A block has the scales of its groups as bfloat16, and then two values in each byte.
+A block has the scales of its groups as bfloat16, and then two values in each byte, the first in the low bits. For
+example, if a group's largest magnitude is 3.5, its scale is 3.5 / 7 = 0.5. Then 1.1 and −0.6 have the levels 2 and −1.
+Levels are stored plus 8, so their byte is 0x7A.
 """
 
 from __future__ import annotations
@@ -40,9 +42,10 @@ def pack(blocks: Floats) -> bytes:
     # Non-negative floats sort like their bit patterns, and NumPy compares integers faster.
     largest = levels.view(np.uint32).max(axis=2).view(np.float32)
     with np.errstate(all="ignore"):  # the server refuses what is not finite
-        bits = ((largest / np.float32(LEVELS)).view(np.uint32) >> 16).astype(np.uint16)  # cut to bfloat16
-        scales = bits.view("bfloat16").astype(np.float32)
+        scale_bits = ((largest / np.float32(LEVELS)).view(np.uint32) >> 16).astype(np.uint16)  # cut to bfloat16
+        scales = scale_bits.view("bfloat16").astype(np.float32)
         np.divide(groups, np.where(scales == 0, np.float32(1), scales)[..., np.newaxis], out=levels)
+        # With usual scales every level is in range already, which saves two passes.
         if not np.isfinite(scales).all() or scales[scales < SMALLEST_USUAL].any():
             np.clip(np.nan_to_num(levels, copy=False), -LEVELS, LEVELS, out=levels)
         levels += ROUNDER
@@ -50,13 +53,13 @@ def pack(blocks: Floats) -> bytes:
     neighbors = levels.view(np.uint32).astype(np.uint8).reshape(count, -1).view(np.uint16)
     neighbors |= neighbors >> 4
     pairs = neighbors.astype(np.uint8)
-    return np.concatenate([bits.view(np.uint8), pairs[:, : math.ceil(size / 2)]], axis=1).tobytes()
+    return np.concatenate([scale_bits.view(np.uint8), pairs[:, : math.ceil(size / 2)]], axis=1).tobytes()
 
 
 def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> float:
     """Decodes ``data``, which has whole blocks of ``size`` values, and overwrites it. Returns the allowance for the
     squared rounding error, as every decoder does. It is 0, because the sender makes up for that error."""
-    if size == loops.BLOCK:
+    if size == loops.BLOCK:  # the fused loop takes as many blocks as it can
         done = loops.decode(data, into)
         data[: done.bytes] = 0
         data, into = data[done.bytes :], into[done.values :]
@@ -66,11 +69,12 @@ def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> flo
     groups = math.ceil(size / GROUP)
     scales = np.ascontiguousarray(rows[:, : SCALE_BYTES * groups]).view("bfloat16").astype(np.float32)
     pairs = rows[:, SCALE_BYTES * groups :]
+    # Spread each pair over two bytes: 0xBA becomes 0x0B0A. A short last group is padded.
     neighbors = np.zeros((len(rows), groups * GROUP // 2), np.uint16)
     neighbors[:, : pairs.shape[1]] = pairs
     shifted = neighbors << 4
     neighbors |= shifted
-    neighbors &= 0x0F0F  # a byte for each level
+    neighbors &= 0x0F0F
     levels = neighbors.view(np.int8)
     levels -= ZERO
     values = levels.astype(np.float32)

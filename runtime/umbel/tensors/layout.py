@@ -10,6 +10,7 @@ from __future__ import annotations
 import fnmatch
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -31,9 +32,10 @@ STATE_DTYPES = (*DTYPES, "uint64")  # of arrays that are stored and never sent
 FILE_METADATA = {"format": "pt"}  # in every model file: transformers needs it, others ignore it
 WRAPPERS = re.compile(r"(?<![^.])(_orig_mod|module)\.")  # parts that torch's wrappers add to names
 
-SMALL = 16 * 1024  # up to this many bytes, copying is faster than checking whether a copy is needed
+ALWAYS_COPY_BYTES = 16 * 1024  # up to here, copying is faster than checking whether a copy is needed
 
 Array = NDArray[np.generic]
+TensorSpec = tuple[str, str, tuple[int, ...], bool]  # name, dtype, shape, and whether it is a buffer
 Allocate = Callable[[int], NDArray[np.uint8]]  # returns so many zero bytes, aligned to 8
 
 
@@ -99,25 +101,24 @@ class Layout:
     frozen: tuple[tuple[str, str], ...] = ()
 
     @classmethod
-    def build(cls, specs: Iterable[tuple[str, str, tuple[int, ...], bool]]) -> Layout:
+    def build(cls, specs: Iterable[TensorSpec]) -> Layout:
         """Makes a layout from (name, dtype, shape, buffer) in any order.
 
         Raises LayoutError for a duplicate name, an empty set or a dtype outside `DTYPES`.
         """
-        listed = list(specs)
-        names = [name for name, *_ in listed]
-        if not listed:
+        specs = list(specs)
+        if not specs:
             raise LayoutError("the model has no tensors")
-        twice = {n for n in names if names.count(n) > 1} if len(set(names)) < len(names) else set()
-        if twice:
-            raise LayoutError(f"tensor name used twice: {sorted(twice)[0]!r}")
-        for name, dtype, _, _ in listed:
+        names = [name for name, *_ in specs]
+        if len(set(names)) < len(names):
+            duplicate = min(name for name, count in Counter(names).items() if count > 1)
+            raise LayoutError(f"tensor name used twice: {duplicate!r}")
+        for name, dtype, _, _ in specs:
             if dtype not in DTYPES:
                 raise LayoutError(f"tensor {name!r} is {dtype}; use one of {', '.join(DTYPES)}")
-        listed.sort(key=lambda s: (-np.dtype(s[1]).itemsize, s[1], s[3]))
         tensors = []
         offset = 0
-        for name, dtype, shape, buffer in listed:
+        for name, dtype, shape, buffer in sorted(specs, key=_storage_order):
             tensors.append(Tensor(name, dtype, tuple(int(n) for n in shape), offset, buffer))
             offset = tensors[-1].offset + tensors[-1].nbytes
         return cls(tuple(tensors))
@@ -153,14 +154,14 @@ class Layout:
 
     @cached_property
     def regions(self) -> tuple[Region, ...]:
-        found: list[Region] = []
-        for t in self.tensors:
-            last = found[-1] if found else None
-            if last and (last.dtype, last.buffer) == (t.dtype, t.buffer):
-                found[-1] = Region(t.dtype, t.buffer, last.start, last.count + t.count)
+        regions: list[Region] = []
+        for tensor in self.tensors:
+            last = regions[-1] if regions else None
+            if last and (last.dtype, last.buffer) == (tensor.dtype, tensor.buffer):
+                regions[-1] = Region(last.dtype, last.buffer, last.start, last.count + tensor.count)
             else:
-                found.append(Region(t.dtype, t.buffer, t.offset, t.count))
-        return tuple(r for r in found if r.count)
+                regions.append(Region(tensor.dtype, tensor.buffer, tensor.offset, tensor.count))
+        return tuple(region for region in regions if region.count)
 
     def empty(self) -> NDArray[np.uint8]:
         """Returns a zeroed buffer of this layout, aligned to 8 bytes."""
@@ -174,7 +175,7 @@ class Layout:
 
     def views(self, buffer: NDArray[np.uint8]) -> dict[str, Array]:
         """Returns the tensors of a flat buffer by name, as views."""
-        return dict(zip(self._places, self._iterate(buffer), strict=True))
+        return dict(zip(self._locations, self._make_views(buffer), strict=True))
 
     def pack(self, arrays: Mapping[str, Array], into: NDArray[np.uint8]) -> None:
         """Copies ``arrays`` into a flat buffer. An array that already is the buffer's own view is not copied.
@@ -182,38 +183,50 @@ class Layout:
         Raises LayoutError for a missing or surplus name, another shape, or values that are not numbers. A tensor of
         integers takes no others.
         """
-        if arrays.keys() != self._places.keys():
-            missing = [name for name in self._places if name not in arrays]
+        if arrays.keys() != self._locations.keys():
+            missing = [name for name in self._locations if name not in arrays]
             if missing:
-                surplus = sorted(arrays.keys() - self._places.keys())
+                surplus = sorted(arrays.keys() - self._locations.keys())
                 beside = f"; {surplus[0]!r} is there, which is not in the model" if surplus else ""
                 raise LayoutError(f"tensor {missing[0]!r} is missing{beside}")
-            raise LayoutError(f"tensor {min(arrays.keys() - self._places.keys())!r} is not in the model")
-        for t, view in zip(self.tensors, self._iterate(into), strict=True):
+            raise LayoutError(f"tensor {min(arrays.keys() - self._locations.keys())!r} is not in the model")
+        for t, view in zip(self.tensors, self._make_views(into), strict=True):
             array = np.asarray(arrays[t.name])
             if array.shape != t.shape:
                 raise LayoutError(f"tensor {t.name!r} has shape {array.shape}; the model's is {t.shape}")
             if array.dtype != view.dtype:
+                # Integers fit any tensor, but floats only a tensor of floats.
                 if array.dtype.kind not in "iub" and not (is_float(array.dtype) and is_float(view.dtype)):
                     raise LayoutError(f"tensor {t.name!r} is {array.dtype}; the model's is {t.dtype}")
                 np.copyto(view, array, casting="unsafe")
-            elif array.nbytes <= SMALL or array.ctypes.data != view.ctypes.data or not array.flags.c_contiguous:
+            elif array.nbytes <= ALWAYS_COPY_BYTES or not _is_same_memory(array, view):
                 view[...] = array
 
-    def _iterate(self, buffer: NDArray[np.uint8]) -> Iterator[Array]:
-        for place, dtype, shape in self._places.values():
-            yield buffer[place].view(dtype).reshape(shape)
+    def _make_views(self, buffer: NDArray[np.uint8]) -> Iterator[Array]:
+        for span, dtype, shape in self._locations.values():
+            yield buffer[span].view(dtype).reshape(shape)
 
     @cached_property
-    def _places(self) -> dict[str, tuple[slice, np.dtype[np.generic], tuple[int, ...]]]:
+    def _locations(self) -> dict[str, tuple[slice, np.dtype[np.generic], tuple[int, ...]]]:
         """For each tensor, its bytes in the buffer, its dtype and its shape."""
         return {t.name: (slice(t.offset, t.offset + t.nbytes), np.dtype(t.dtype), t.shape) for t in self.tensors}
 
 
+def _is_same_memory(array: Array, view: Array) -> bool:
+    """A transposed view begins at the same address, but has another order."""
+    return array.ctypes.data == view.ctypes.data and array.flags.c_contiguous
+
+
+def _storage_order(spec: TensorSpec) -> tuple[int, str, bool]:
+    """With the widest values first, every tensor is aligned without padding."""
+    _, dtype, _, is_buffer = spec
+    return -np.dtype(dtype).itemsize, dtype, is_buffer
+
+
 def is_float(dtype: DTypeLike) -> bool:
     """Whether a dtype is a floating-point type. numpy itself does not count bfloat16 as one."""
-    found = np.dtype(dtype)
-    return found.kind == "f" or found.name == "bfloat16"
+    dtype = np.dtype(dtype)
+    return dtype.kind == "f" or dtype.name == "bfloat16"
 
 
 def matches(name: str, patterns: Iterable[str]) -> bool:

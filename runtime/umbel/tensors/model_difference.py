@@ -33,6 +33,7 @@ def advance(layout: Layout, model: Flat, masters: Mapping[str, NDArray[Any]], di
         with np.errstate(all="ignore"):
             if piece.is_encoded:
                 return _advance_encoded(masters[piece.region.dtype][piece.values], values, difference[piece.bytes])
+            # The new values are sent as they are. Buffers and integers have them already.
             if piece.region.trained:
                 values[...] = masters[piece.region.dtype][piece.values]
             difference[piece.bytes] = values.view(np.uint8)
@@ -47,7 +48,7 @@ def apply(layout: Layout, model: Flat, difference: Flat) -> Iterator[None]:
     def apply_piece(piece: codecs.Piece) -> None:
         values: NDArray[Any] = piece.region.of(model)[piece.values]
         if piece.is_encoded:
-            _add(difference[piece.bytes], values)
+            _add_decoded(difference[piece.bytes], values)
         else:
             values.view(np.uint8)[...] = difference[piece.bytes]
 
@@ -64,18 +65,19 @@ def _advance_encoded(master: NDArray[Any], values: NDArray[Any], encoded: Flat) 
         return True
     master, values, encoded = master[done.values :], values[done.values :], encoded[done.bytes :]
     encoded[:] = codecs.encode_values(INT4, master - values.astype(master.dtype, copy=False))
-    _add(encoded, values)
+    # The weights move only by what the silos will decode. The rest stays in the master, for the next difference.
+    _add_decoded(encoded, values)
     return bool(np.isfinite(values).all())
 
 
-def _add(encoded: Flat, values: NDArray[Any]) -> None:
+def _add_decoded(encoded: Flat, values: NDArray[Any]) -> None:
     done = loops.add_difference(encoded, values)
     if done.values == len(values):
         return
     values, encoded = values[done.values :], encoded[done.bytes :]
-    wide = np.float64 if values.dtype == np.float64 else np.float32
+    working_dtype = np.float64 if values.dtype == np.float64 else np.float32
     with np.errstate(all="ignore"):
-        total: NDArray[Any] = values.astype(wide, copy=False)
+        total: NDArray[Any] = values.astype(working_dtype, copy=False)
         total += codecs.decode_values(INT4, encoded, len(values))
-        if total is not values:
+        if total is not values:  # half precision was added in a float32 copy
             values[...] = total
