@@ -13,7 +13,7 @@ from umbel.common import cores
 from umbel.core.task_batch import JoinedJob
 from umbel.fused.compiler import Kernel, compile_in_background
 from umbel.sizing import kernels, machine
-from umbel.sizing.silo import silo_needs
+from umbel.tensors import codecs
 
 log = logging.getLogger("umbel.client")
 
@@ -34,9 +34,11 @@ def _start(job: JoinedJob, chosen: Sequence[Kernel]) -> None:
     if _requested.issuperset(chosen):
         return
     _requested.update(chosen)
-    # The estimate covers the shared memory and what later rounds add. What it counts a second time is the margin.
-    needs = silo_needs(job.query, client_side_logic=False, codec=job.codec, model_differences=job.model_differences)
-    if needs.memory.peak > machine.room_above_peaks():
+    # The processes' peaks lack their shared memory, and the model's difference, which first arrives in round 2.
+    shared = job.query.broadcast.nbytes + job.model.nbytes + job.reply_bytes
+    difference = codecs.encoded_length(codecs.INT4, job.model) if job.model_differences else 0
+    numba = 2 * kernels.SILO_PROCESS_BYTES
+    if shared + difference + kernels.MARGIN * numba > machine.room_above_peaks():
         log.info("the memory limit leaves no room for Numba, so Int4 takes more CPU time")
         return
     cores.use(machine.cores())

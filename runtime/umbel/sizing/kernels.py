@@ -9,6 +9,7 @@ from umbel.tensors.layout import Layout
 
 SERVER_BYTES = 100 * MIB  # that Numba and the kernels add to a server
 SILO_PROCESS_BYTES = 75 * MIB  # and to each of a silo's two processes
+MARGIN = 2  # Numba is imported only if a party has room for so many times these bytes
 
 # Compiling takes a party 5 to 7 CPU seconds. With these many weights, it saves that time in about ten rounds.
 MIN_INT4_WEIGHTS = 20_000_000

@@ -42,9 +42,17 @@ def room_above_peaks() -> float:
         with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
             limit = int(file.read_text())
             if limit < installed_memory():
-                pids = {pid for members in file.parent.rglob("cgroup.procs") for pid in members.read_text().split()}
-                room = min(room, limit - sum(map(_private_peak, pids)))
+                room = min(room, limit - sum(map(_private_peak, _list_processes(file.parent))))
     return room
+
+
+def _list_processes(group: Path) -> set[str]:
+    """Returns the ids of the processes in a control group and in those below it."""
+    pids: set[str] = set()
+    for folder, _, _ in os.walk(group):
+        with contextlib.suppress(OSError):  # the group has just been removed
+            pids.update(Path(folder, "cgroup.procs").read_text().split())
+    return pids
 
 
 def _private_peak(pid: str) -> int:

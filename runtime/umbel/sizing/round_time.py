@@ -17,9 +17,9 @@ class Cost(NamedTuple):
 
 FREE = Cost(0)
 # By the values of spec.compression. A silo's encoding includes the residual of Int4 and TopK, and zstd after Int8.
-ENCODE_UPDATE = {"BFloat16": Cost(4), "Int8": Cost(26), "TopK": Cost(130), "Int4": Cost(27, 3)}
+ENCODE_UPDATE = {"BFloat16": Cost(4), "Int8": Cost(26), "TopK": Cost(200), "Int4": Cost(27, 3)}
 DECODE_UPDATE = {"BFloat16": Cost(3), "Int8": Cost(6), "TopK": Cost(5), "Int4": Cost(5, 1)}
-ENCODE_MODEL = {"BFloat16": Cost(4), "Int8": Cost(22), "Int4": Cost(20, 3)}
+ENCODE_MODEL = {"BFloat16": Cost(4), "Int8": Cost(22), "Int4": Cost(22, 3)}
 DECODE_MODEL = {"BFloat16": Cost(3), "Int8": Cost(4), "Int4": Cost(8, 1)}
 CHECK_AND_ADD = Cost(4.3, 2.7)  # for each update
 NEXT_MODEL = Cost(7, 4)

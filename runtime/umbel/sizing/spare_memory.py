@@ -66,7 +66,7 @@ def divide_spare_memory(demand: Demand, limit: float, *, is_own: bool) -> SpareM
     For example, eight silos with 100 MB need 0.8 GiB. With the margin, the finer sums and Numba, 1.3 GiB are reserved.
     Under a limit of 4 GiB, six more buffers take 0.6 GiB, and the windows grow from 4 to 16 MiB.
     """
-    has_room_for_numba = demand.required + 2 * kernels.SERVER_BYTES <= limit
+    has_room_for_numba = demand.required + kernels.MARGIN * kernels.SERVER_BYTES <= limit
     chosen = demand.kernels if has_room_for_numba else ()
     reserved = math.ceil(HEADROOM * demand.required) + demand.unforeseen + kernels.SERVER_BYTES * bool(demand.kernels)
     room = int(max(0, limit - reserved)) if is_own else 0

@@ -202,7 +202,7 @@ def test_the_manuals_table_has_these_numbers() -> None:
 @pytest.mark.parametrize(
     "case",
     [
-        *("FedAdam", "BFloat16", "Int8", "Int4", "TopK", "masks", "spool", "ranks"),
+        *("FedAdam", "BFloat16", "Int8", "Int4", "TopK", "masks", "spool", "ranks", "uploads"),
         *(pytest.param(case, marks=pytest.mark.frameworks) for case in ("script", "script-ranks")),
     ],
 )

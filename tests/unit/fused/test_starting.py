@@ -50,11 +50,12 @@ def test_a_silo_compiles_nothing_that_would_not_repay_it(started: list[Kernel], 
     assert not started
 
 
-@pytest.mark.parametrize(("training", "fits"), [(GIB, True), (2 * GIB - 100 * MIB, False)])
+@pytest.mark.parametrize(("training", "fits"), [(1500 * MIB, True), (1600 * MIB, False)])
 def test_a_silo_compiles_once_if_its_training_has_left_room(
     started: list[Kernel], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, training: int, fits: bool
 ) -> None:
-    """The training has freed its memory by now, and will take it again. Files stand in for the kernel's."""
+    """The training has freed its memory by now, and will take it again. Shared memory and the model's difference take
+    241 MiB, and Numba with its margin 300. Files stand in for the kernel's."""
     status = f"VmHWM:\t{training // 1024 + 300_000} kB\nVmRSS:\t400000 kB\nRssFile:\t300000 kB"
     files = {"job/memory.max": 2 * GIB, "job/step/cgroup.procs": "7\n8", "7/status": status}
     container(tmp_path, monkeypatch, "0::/job/step", files)
