@@ -92,7 +92,8 @@ def test_the_cpu_limit_is_found(
 
 def test_a_billion_weights_outgrow_every_default_and_fit_with_the_advice() -> None:
     needs = job_needs(job(), bfloat16(1))
-    lines = [*advice.resource_warnings(job(), needs), *advice.timeout_warnings(job(), needs.transfers, SLOW_LINK)]
+    hurried = job(evaluation={"timeoutSeconds": 120})
+    lines = [*advice.resource_warnings(job(), needs), *advice.timeout_warnings(hurried, needs.transfers, SLOW_LINK)]
     assert [line.split()[0].rstrip(":") for line in lines] == [
         "spec.server.resources.limits.memory",
         "spec.server.checkpoint.size",
