@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import json
 import re
 import ssl
 from pathlib import Path
@@ -98,6 +99,8 @@ def assert_unnamed(texts: dict[str, bytes]) -> None:
 
 
 def without_table(name: str, data: bytes) -> bytes:
+    if name.endswith(("origin.json", "model.record.json")):
+        return json.dumps({**json.loads(data), "silos": []}).encode()
     if name == "status" or name.endswith(("state.json", "silos.json")):
         return re.sub(rb'"silos": ?(\[.*?\]|\{.*?"failed": ?\{\s*\})', b"", data, flags=re.DOTALL)
     return re.sub(rb"<section><h2>Silos</h2>.*?</section>", b"", data)

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 
 from umbel.common.silo_rows import ASK_FOR_LOG, SiloRow, warnings
 from umbel.core.round_record import PHASES
+from umbel.provenance.record_file import Record as ModelRecord
 from umbel.report import charts as report_charts
 from umbel.report.by_silo import FOOTER, by_silo_sections, shown_records
 from umbel.report.charts import Series
 from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
+from umbel.report.model_record import record_section
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
 from umbel.report.pooled import pooled_section
 from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric_names
@@ -56,6 +58,8 @@ class Report:
     warnings: Sequence[str] = ()  # as in `umbel.rounds.warnings`
     scaling: Scaling = ()
     advice: str = ASK_FOR_LOG  # what to do about a silo that has failed or was left out
+    has_model: bool = False
+    model_record: ModelRecord | None = None  # None for the model of an earlier release
 
 
 def render(report: Report, *, only_results: bool = False) -> str:
@@ -77,6 +81,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
             *(() if warned else silos),
             *_energy(report),
             _settings(report.settings),
+            *([record_section(report.model_record)] if report.has_model else []),
         ]
     kind = {"Complete": "good", "Failed": "bad"}.get(report.outcome, "open")
     footer = FOOTER if any(record.by_silo for record in report.records) else AGGREGATES_ONLY

@@ -60,6 +60,7 @@ g:hover rect { opacity: .75; }
 .c-variant-1 { color: var(--blue); } .c-variant-2 { color: var(--orange); } .c-variant-3 { color: var(--teal); }
 .c-variant-4 { color: var(--rose); } .c-variant-5 { color: var(--sky); } .c-variant-6 { color: var(--brick); }
 .c-variant-7 { color: var(--gray); }
+pre { overflow-x: auto; font-size: 13px; }
 details { margin-top: 12px; padding: 10px 16px; }
 summary { cursor: pointer; color: var(--soft); }
 .scroll { overflow-x: auto; }

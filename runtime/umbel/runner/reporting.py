@@ -18,6 +18,7 @@ from umbel.report.units import in_seconds
 from umbel.rounds.saved_state import RESUMED
 from umbel.runner import datasets, final_rows, program_results
 from umbel.runner.directory import RunDirectory
+from umbel.runner.model_records import read_model_record
 from umbel.runner.restarts import without_silos
 from umbel.simulation.settings import SimulationPlan, prepare
 from umbel.simulation.settings import read as read_settings
@@ -69,6 +70,8 @@ def _report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> report
         measured_kwh=run.measured_kwh,
         silos=final_rows.read(run),
         advice=final_rows.advice(run),
+        has_model=run.model.exists(),
+        model_record=read_model_record(run),
         warnings=[*datasets.mix_warnings(run.facts.mixed), *run.facts.warnings],
     )
 

@@ -22,6 +22,9 @@ from click.testing import CliRunner
 from unit.server import disk
 
 from umbel.errors import CliError
+from umbel.job import parse, resolve
+from umbel.provenance.origin import HUB, start_origin, write_origin
+from umbel.provenance.record_file import NO_RECORD, check_model, read_record
 from umbel.report.energy.settings import Energy
 from umbel.report.page import render
 from umbel.server.released_rounds import ReleasedRounds
@@ -250,7 +253,34 @@ async def test_a_damaged_checkpoint_is_skipped_and_then_restored(
         await volumes.fetch(api, volume, out, "image", best=False)
     shutil.copytree(mounted / "backup", mounted / "job", dirs_exist_ok=True)
     await volumes.fetch(api, complete, out, "image", best=False)
-    assert (out.read_bytes(), capsys.readouterr().err) == (final, "")
+    assert (out.read_bytes(), capsys.readouterr().err) == (final, f"digits: its model {NO_RECORD}\n")
+
+
+async def test_a_model_comes_with_its_record_which_outlasts_the_job(api: Any, mounted: Path) -> None:
+    image = f"registry.local/digits@{digest(b'')}"
+    spec = {"app": {"client": "client:app", "image": image}, "silos": [{"name": n, "dataset": "d"} for n in "abc"]}
+    manifest = {
+        "apiVersion": "umbel.dev/v1alpha1",
+        "kind": "FederatedJob",
+        "metadata": {"name": "digits"},
+        "spec": spec,
+    }
+    disk.store(mounted / "job/checkpoints").save(1, disk.model(1), disk.LAYOUT, {}, {})
+    line = {"round": 1, "attempt": 1, "outcome": "Committed", "invited": 3, "full": 3, "evaluate": {"loss": 0.5}}
+    (mounted / "job/history.jsonl").write_text(json.dumps(line) + "\n")
+    volume, out = await finished(api), mounted / "digits.safetensors"
+    (mounted / "digits.record.json").write_text("of an earlier job")
+    await volumes.fetch(api, volume, out, "image", best=False)
+    assert not (mounted / "digits.record.json").exists()
+    assert NO_RECORD in render(await job_report.read_report(api, volume, None, "image", Energy()))
+
+    write_origin(mounted / "job", start_origin(mounted, resolve(parse(manifest)), UID, HUB, has_rounds=False))
+    await volumes.fetch(api, replace(volume, failure={"reason": "Cancelled"}), out, "image", best=False)
+    record = read_record(mounted / "digits.record.json")
+    assert check_model(out, record)[0]
+    assert (record["outcome"], record["image"]["digest"]) == ("Failed", digest(b""))
+    assert (record["metrics"]["evaluate"], record["repeatable"]) == ({"loss": 0.5}, True)
+    assert f"<dd>{image}</dd>" in render(await job_report.read_report(api, volume, None, "image", Energy()))
 
 
 def test_the_reading_pod_has_the_image_and_the_pull_secrets_of_the_server() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import click
@@ -11,6 +12,8 @@ from umbel.common import silo_rows
 from umbel.common.silo_rows import SiloRow
 from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest.preparation import KEPT
+from umbel.provenance.origin import FILE as ORIGIN
+from umbel.provenance.record import build_record, parse_history
 from umbel.report import records
 from umbel.report.energy.settings import Energy
 from umbel.report.page import Report
@@ -18,7 +21,7 @@ from umbel.report.scaling import scaling_of
 from umbel.rounds.saved_state import CONTINUED, WARNINGS
 from umbel.runner.reporting import settings
 from umbel_operator import names
-from umbel_operator.cli.results.volumes import ModelVolume, read_files
+from umbel_operator.cli.results.volumes import ModelVolume, origin_of, read_files
 from umbel_operator.conditions import find, is_true
 from umbel_operator.hub.reasons import TRAINING_WARNING
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
@@ -27,7 +30,7 @@ HISTORY = "job/history.jsonl"  # below the root of the volume
 
 
 async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, image: str, energy: Energy) -> Report:
-    """``live``: the FederatedJob; None if it was deleted. Then the report has no settings."""
+    """``live``: the FederatedJob; None if it was deleted. Then only the model's record has its settings."""
     outcome, reason = _outcome(volume, live)
     text = (await read_files(kube, volume, image, HISTORY)).decode(errors="replace")
     rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
@@ -42,9 +45,15 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
         shown["silos"] = str(len(silos))
     status = (live or {}).get("status") or {}
     warnings = find(status.get("conditions"), TRAINING_WARNING).get("message", "").splitlines()
-    return Report(
+    report = Report(
         volume.job, outcome, reason, total, shown, rounds, energy, silos=silos, scaling=scaling, warnings=warnings
     )
+    if not last:
+        return report
+    origin = origin_of(volume, await read_files(kube, volume, image, f"job/{ORIGIN}"))
+    final = volume.round or last
+    record = build_record(origin, parse_history(text.splitlines(), final), final, origin.tensors) if origin else None
+    return replace(report, has_model=True, model_record=record)
 
 
 async def read_silos(kube: Kube, volume: ModelVolume, live: Object | None, image: str) -> list[SiloRow]:

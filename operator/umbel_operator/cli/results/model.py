@@ -34,7 +34,7 @@ from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
 
 T = TypeVar("T")
 REMOVE_SECONDS = 5.0
-RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and then needs time to end
+RELEASE_SECONDS = 120.0  # a server that stays longer, for an offline silo, is read while it runs
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
 UID = click.option("--uid", help="Prefix of the job's uid, if several jobs had that name.")
@@ -192,8 +192,8 @@ def get(
     kubeconfig: Path | None,
     context: str | None,
 ) -> None:
-    """Copy the last model of JOB into a file. The job may be complete, running or failed. For an analysis or a
-    program that is Complete, copy the results into a folder.
+    """Copy the last model of JOB into a file. The job may be complete, running or failed. Its record is written
+    beside it, as JOB.record.json. For an analysis or a program that is Complete, copy the results into a folder.
 
     A temporary pod reads the volume, so you need permission to create and delete pods in the job's namespace, and
     pods/exec.

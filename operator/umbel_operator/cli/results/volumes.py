@@ -5,23 +5,26 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
 from umbel.errors import CliError
+from umbel.provenance import origin as origin_file
+from umbel.provenance.digest import describe_tensors, map_tensors
+from umbel.provenance.record import build_record, parse_history
 from umbel_operator import names
-from umbel_operator.cli.output import writing
+from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.cli.results import volume_reader
 from umbel_operator.cli.results.volume_reader import ROOT, VolumeClaim
 from umbel_operator.kube import POD, PVC, Kube
 
-# Prints a line of JSON about the last or the best model, and then its file. That is the recorded one if it is intact.
-# Else it searches the checkpoints, and like the server skips those that are damaged. It runs in the job's image, which
-# may have any version of Umbel. A running server deletes old checkpoints meanwhile, which does no harm once the file is
-# open.
+# Prints a line of JSON about the last or the best model, with what its record needs, and then its file. That is the
+# recorded one if it is intact. Else it searches the checkpoints, and like the server skips those that are damaged. It
+# runs in the job's image, which may have any version of Umbel. A running server deletes old checkpoints meanwhile,
+# which does no harm once the file is open.
 PRINT_MODEL = """
 import errno, hashlib, json, pathlib, re, shutil, sys
 root, which, recorded = pathlib.Path(sys.argv[1]), sys.argv[2], json.loads(sys.argv[3])
@@ -69,6 +72,9 @@ def opened():
             return opened()
     return {"fault": "damaged" if found else "untrained"}, None
 about, file = opened()
+if file and (root / "origin.json").exists():
+    for name in ("origin.json", "history.jsonl"):
+        about[name] = or_none((root / name).read_text, "utf-8", "replace") or ""
 print(json.dumps(about), flush=True)
 if file:
     shutil.copyfileobj(file, sys.stdout.buffer)
@@ -146,7 +152,7 @@ def _volume(item: dict[str, Any]) -> ModelVolume:
 
 async def fetch(kube: Kube, volume: ModelVolume, out: Path, image: str, *, best: bool) -> tuple[int, str]:
     """Copies the last or the best model to ``out``, as a whole and with the right digest, or not at all. Returns its
-    round and digest. Raises CliError or ApiError."""
+    round and digest. Writes its record beside it. Raises CliError or ApiError."""
     model = dict(volume.best) if best else {"round": volume.round, "digest": volume.digest, "path": volume.path}
     command = ["python3", "-c", PRINT_MODEL, f"{ROOT}/job", "best" if best else "last", json.dumps(model)]
     recorded = model.get("digest")
@@ -166,12 +172,29 @@ async def fetch(kube: Kube, volume: ModelVolume, out: Path, image: str, *, best:
     if about.get("skipped"):
         damaged = "the newest checkpoint or its best model" if best else "the newest checkpoint"
         click.echo(f"{volume.job}: {damaged} is damaged, so the checkpoint before it was read", err=True)
+    if not is_special(out):
+        _write_record(volume, about, out)
     return about["round"], digest
+
+
+def _write_record(volume: ModelVolume, about: Mapping[str, Any], model: Path) -> None:
+    origin = origin_of(volume, about.get(origin_file.FILE, ""))
+    record = None
+    if origin is not None:
+        history = parse_history(about["history.jsonl"].splitlines(), about["round"])
+        record = build_record(origin, history, about["round"], describe_tensors(map_tensors(model)))
+    save_record(volume.job, model, record)
+
+
+def origin_of(volume: ModelVolume, text: str | bytes) -> origin_file.Origin | None:
+    """Returns the origin that the job's server has left. The operator may have failed the job without its server."""
+    origin = origin_file.parse_origin(text)
+    return replace(origin, outcome="Failed") if origin is not None and volume.failure else origin
 
 
 async def _copy(blocks: AsyncIterator[bytes], file: BinaryIO) -> tuple[dict[str, Any], str]:
     """Returns the first line of `PRINT_MODEL`, and the digest of the rest, which it writes."""
-    head = b""
+    head = bytearray()
     digest = hashlib.sha256()
     async for block in blocks:
         data = block

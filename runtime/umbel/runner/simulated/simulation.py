@@ -28,8 +28,10 @@ from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
+from umbel.runner.model_records import write_model_records
 from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
+from umbel.runner.simulated.origin import start_simulation_origin
 from umbel.runner.simulated.personal_models import PersonalModels
 from umbel.runner.simulated.preparation import prepared
 from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint, stored_tensors
@@ -182,22 +184,23 @@ def _train(
             if plan.by_site and ended.outcome == "Complete":
                 ended = replace(ended, sites=at_sites(simulator, faults))
         except Exception:  # its text may quote a client's data, which a report never does
-            _conclude(run, "Failed", "an exception ended the simulation")
+            _conclude(run, "Failed", "an exception ended the simulation", progress)
             raise
     if isinstance(simulator, Simulator) and ended.outcome != STOPPED:
         simulator.silos.store_final(run.server_state, ended.outcome)
         for warning in final_rows.warnings(run):
             faults.once(warning)
     run.facts.note_ending(ended.outcome, simulator.end.message if simulator.end else "")
-    _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason)
+    _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason, progress)
     if ended.outcome == "Complete":
         progress.checkpoints.remove()
     return ended
 
 
-def _conclude(run: RunDirectory, outcome: str, reason: str) -> None:
+def _conclude(run: RunDirectory, outcome: str, reason: str, progress: _Progress) -> None:
     run.facts.outcome = outcome
     run.facts.reason = reason
+    progress.write_records()
     run.save()
     write_report(run)
 
@@ -253,6 +256,11 @@ class _Progress:
             self._best = dict(simulator.best)
             self._last = next((record for record in reversed(earlier) if record.evaluate or record.train), None)
             self._recent.extend(earlier[-1:])
+        self._origin = start_simulation_origin(run, simulator.clients, has_rounds=simulator.version > 0)
+
+    def write_records(self) -> None:
+        rounds = {self._run.model: self._simulator.version, self._run.best: self._best.get("round", 0)}
+        write_model_records(self._run, rounds, self._origin)
 
     def run(self, history: Any) -> SimulationResult:
         began = time.monotonic()

@@ -32,6 +32,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "release_withheld": {"round": int},
     "output_written": {},
     "output_failed": {"reason": str},
+    "record_failed": {"reason": str},
     "tracking_failed": {"reason": str},
     "edited": {"what": str},
     "traceback": {"frame": str},  # of a strategy that has raised, one line for each frame

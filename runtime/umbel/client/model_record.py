@@ -1,0 +1,31 @@
+"""Writes the record beside a silo's final model. The silo computes the digest itself, from the model that it got."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+
+from umbel.provenance.digest import describe_tensors, digest_tensors, map_tensors
+from umbel.provenance.record_file import NO_RECORD, write_record
+from umbel.tensors.layout import Array
+
+log = logging.getLogger("umbel.client")
+
+
+def store_record(state: Path, record_json: str, shared: Mapping[str, Array]) -> None:
+    """``record_json``: what the server has sent. The model is stored already, so a fault here is only logged."""
+    model = state / "model.safetensors"
+    try:
+        if not record_json:
+            log.info("the final model %s, and the devices of a pool get none", NO_RECORD)
+            write_record(model, None)
+            return
+        record = {**json.loads(record_json), "tensors": describe_tensors(shared)}
+        if record.get("personalModels"):
+            personal = map_tensors(model)
+            record["tensors"]["personalDigest"] = digest_tensors({name: personal[name] for name in shared})
+        write_record(model, record)
+    except (OSError, ValueError, TypeError, KeyError, RecursionError) as error:
+        log.warning("the record of the final model cannot be written: %s", error)

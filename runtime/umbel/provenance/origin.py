@@ -1,0 +1,81 @@
+"""What only a job's server or simulation knows of how its models are made. It is kept beside the history."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field, fields, replace
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+from umbel.common import files
+from umbel.common.silo_rows import SiloRow
+from umbel.job import FederatedJob
+from umbel.provenance.redaction import redact_manifest
+from umbel.rounds.saved_state import RESUMED
+
+FILE = "origin.json"
+HUB = "Hub"
+RUN = "Run"
+SIMULATION = "Simulation"
+UNRECORDED_RELEASE = "0.5.0 or earlier"
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """``made_by``: `HUB`, `RUN` or `SIMULATION`. ``releases``: each one that has run the job, in order.
+
+    ``outcome`` and the fields after it are empty until the job has ended. ``edits``: the values that were changed
+    while it ran. ``tensors``: those of the final model, so that a report need not read that.
+    """
+
+    uid: str
+    made_by: str
+    releases: list[str]
+    manifest: dict[str, Any]
+    personal_models: bool = False  # the algorithm gives each silo a model of its own
+    simulation: dict[str, str] = field(default_factory=dict)
+    outcome: str = ""
+    script_resumed: bool = False
+    silos: list[dict[str, str]] = field(default_factory=list)
+    edits: dict[str, float] = field(default_factory=dict)
+    tensors: dict[str, Any] = field(default_factory=dict)
+
+    def with_ending(self, outcome: str, message: str, rows: Iterable[SiloRow]) -> Origin:
+        """``message``: the job's last. Of a silo's row, only its part in the rounds is kept."""
+        silos = [{"name": row.name, "rounds": row.rounds} for row in rows]
+        return replace(self, outcome=outcome, script_resumed=RESUMED in message, silos=silos)
+
+
+def start_origin(state: Path, job: FederatedJob, uid: str, made_by: str, *, has_rounds: bool) -> Origin:
+    """Returns the origin for a process that starts or continues the job. ``has_rounds``: some are committed already."""
+    earlier = read_origin(state)
+    releases = [UNRECORDED_RELEASE] if has_rounds else []
+    if earlier is not None and earlier.uid == uid:
+        releases = earlier.releases
+    if releases[-1:] != [version("umbel")]:
+        releases = [*releases, version("umbel")]
+    return Origin(uid, made_by, releases, redact_manifest(job))
+
+
+def write_origin(state: Path, origin: Origin) -> None:
+    """Raises OSError."""
+    state.mkdir(parents=True, exist_ok=True)
+    files.replace(state / FILE, json.dumps(asdict(origin)).encode(), durable=True)
+
+
+def read_origin(state: Path) -> Origin | None:
+    with contextlib.suppress(OSError):
+        return parse_origin((state / FILE).read_bytes())
+    return None
+
+
+def parse_origin(text: str | bytes) -> Origin | None:
+    """Returns None for a missing or damaged file. Fields of a later release are skipped."""
+    try:
+        stored: Mapping[str, Any] = json.loads(text)
+        return Origin(**{known.name: stored[known.name] for known in fields(Origin) if known.name in stored})
+    except (ValueError, TypeError):
+        return None

@@ -1,0 +1,144 @@
+"""Builds the record of one model from its job's origin and history."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from umbel.provenance.origin import HUB, SIMULATION, Origin
+from umbel.provenance.record_file import FORMAT, Record
+from umbel.provenance.redaction import narrow_to_silo
+
+Attempt = Mapping[str, Any]  # a line of history.jsonl
+
+_COUNTS = ("round", "outcome", "invited", "absent", "full", "partial", "epsilon")
+_METRICS = ("train", "evaluate")
+_SILO_MAY_KNOW = (
+    "format",
+    "uid",
+    "madeBy",
+    "releases",
+    "image",
+    "outcome",
+    "round",
+    "privacy",
+    "personalModels",
+    "repeatable",
+)
+
+
+def read_history(state: Path, round: int) -> list[Attempt]:
+    try:
+        with (state / "history.jsonl").open(encoding="utf-8", errors="replace") as lines:
+            return parse_history(lines, round)
+    except OSError:  # the record then says that the history lacks its rounds
+        return []
+
+
+def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
+    """Keeps the metrics only of ``round``, so that a long history takes little memory. Skips damaged lines, and those
+    that a crash has repeated."""
+    attempts = {}
+    for line in lines:
+        try:
+            stored = json.loads(line)
+            key = (int(stored["round"]), int(stored["attempt"]))
+        except (ValueError, KeyError, TypeError):
+            continue
+        names = (*_COUNTS, *_METRICS) if key[0] == round else _COUNTS
+        attempts[key] = {name: stored[name] for name in names if name in stored}
+    return [attempts[key] for key in sorted(attempts)]
+
+
+def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors: Mapping[str, Any]) -> Record:
+    """Returns the record of the model after ``round``. ``tensors``: from `digest.describe_tensors`."""
+    attempts = [attempt for attempt in history if attempt["round"] <= round]
+    committed = {attempt["round"]: attempt for attempt in attempts if attempt.get("outcome") == "Committed"}
+    last = committed.get(round, {})
+    committed.pop(0, None)  # the evaluation of a model that was not trained
+    obstacles = list(_find_obstacles(origin, list(committed.values()), round))
+    return {
+        "format": FORMAT,
+        "uid": origin.uid,
+        "madeBy": origin.made_by,
+        "releases": origin.releases,
+        "image": _describe_image(origin),
+        "outcome": origin.outcome or None,
+        "round": round,
+        "rounds": {
+            "committed": len(committed),
+            "abandonedAttempts": sum(attempt.get("outcome") != "Committed" for attempt in attempts),
+            "fullUpdates": sum(attempt.get("full", 0) for attempt in committed.values()),
+            "partialUpdates": sum(attempt.get("partial", 0) for attempt in committed.values()),
+        },
+        "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
+        "privacy": _describe_privacy(origin, history),
+        "personalModels": origin.personal_models,
+        "repeatable": not obstacles,
+        "notRepeatableBecause": obstacles,
+        "silos": origin.silos,
+        "edits": origin.edits,
+        **({"simulation": origin.simulation} if origin.simulation else {}),
+        "manifest": origin.manifest,
+        "tensors": dict(tensors),
+    }
+
+
+def narrow_record(record: Record, config: Mapping[str, Any]) -> Record:
+    """Returns a silo's copy, which says nothing of other silos, not even as counts. ``config``: that silo's."""
+    narrowed = {name: record[name] for name in _SILO_MAY_KNOW}
+    narrowed["metrics"] = {"evaluate": record["metrics"]["evaluate"]}
+    narrowed["manifest"] = narrow_to_silo(record["manifest"], config)
+    return narrowed
+
+
+def _describe_image(origin: Origin) -> dict[str, str | None] | None:
+    """Only a hub runs the manifest's image. A tag says nothing about the content, so it gives no digest."""
+    image = origin.manifest["spec"]["app"].get("image")
+    if origin.made_by != HUB or not image:
+        return None
+    return {"name": image, "digest": image.partition("@")[2] or None}
+
+
+def _describe_privacy(origin: Origin, history: Sequence[Attempt]) -> dict[str, Any] | None:
+    """The ε is that of the whole job, also for its best model, which later evaluations have chosen."""
+    noise = origin.manifest["spec"]["privacy"].get("differentialPrivacy")
+    if noise is None:
+        return None
+    spent = max((attempt["epsilon"] for attempt in history if "epsilon" in attempt), default=None)
+    # A simulation takes its noise from the seed, which is in this record.
+    return {"unit": noise["unit"], "epsilon": spent, "delta": noise["delta"], "holds": origin.made_by != SIMULATION}
+
+
+def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) -> Iterator[str]:
+    """Yields each reason why the same manifest, code and data might give a model with other bits."""
+    spec = origin.manifest["spec"]
+    if "differentialPrivacy" in spec["privacy"]:
+        yield "differential privacy adds noise"
+    if spec["rounds"]["mode"] == "Buffered":
+        yield "in buffered mode, the order of the updates counts"
+    if len(committed) < round:
+        yield f"the history lacks {round - len(committed):,} of the {round:,} rounds"
+    if origin.script_resumed:
+        yield "a script has resumed from a checkpoint"
+    if "pool" in spec and origin.made_by != SIMULATION:
+        yield "a pool's rounds take the devices that happen to be there"
+        return
+    # A simulation selects its clients by the seed. Real rounds that select depend on who is connected.
+    listed = 0 if origin.made_by == SIMULATION else _count_training_silos(origin)
+    incomplete = sum(
+        attempt.get("full", 0) < max(listed, attempt.get("invited", 0) + attempt.get("absent", 0))
+        for attempt in committed
+    )
+    if incomplete:
+        yield f"{incomplete:,} of the {round:,} rounds lacked a full update"
+    elif listed and any(attempt.get("full") != listed for attempt in committed):
+        yield "the job's silos have changed"
+
+
+def _count_training_silos(origin: Origin) -> int:
+    """The rows also have the silos that a selector has added since the server's start."""
+    listed = origin.manifest["spec"]["silos"]
+    return max(len(listed), len(origin.silos)) - sum(silo["role"] == "Evaluate" for silo in listed)

@@ -1,0 +1,87 @@
+"""Writes a record beside its model, and checks a model's file against its record."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from umbel.common import files
+from umbel.errors import CliError
+from umbel.provenance.digest import digest_tensors, map_tensors
+
+FORMAT = 1
+SUFFIX = ".record.json"
+NO_RECORD = "has no record of how it was made; Umbel 0.5 and earlier wrote none"
+
+Record = dict[str, Any]
+
+
+def name_record(model: str) -> str:
+    """Returns the path or the URI of a model's record, like ``model.record.json`` for ``model.safetensors``."""
+    return model.removesuffix(".safetensors") + SUFFIX
+
+
+def locate_record(model: Path) -> Path:
+    return Path(name_record(str(model)))
+
+
+def encode_record(record: Record) -> bytes:
+    return json.dumps(record, indent=2, ensure_ascii=False).encode() + b"\n"
+
+
+def write_record(model: Path, record: Record | None) -> None:
+    """``record``: None removes the one that an earlier model of this name has left. Raises OSError."""
+    if record is None:
+        locate_record(model).unlink(missing_ok=True)
+    else:
+        files.replace(locate_record(model), encode_record(record))
+
+
+def parse_record(content: bytes) -> Record | None:
+    """Returns None unless the content has all that a check needs."""
+    try:
+        record: Record = json.loads(content)
+        names = record["tensors"]["names"]
+        texts = [record["tensors"]["digest"], record["manifest"]["metadata"]["name"], *names]
+        has_numbers = isinstance(record["format"], int) and isinstance(record["round"], int)
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return None
+    has_names = isinstance(names, list) and bool(names)
+    return record if has_numbers and has_names and all(isinstance(text, str) for text in texts) else None
+
+
+def read_record(path: Path) -> Record:
+    """Raises CliError."""
+    remedy = f"name the *{SUFFIX} that came with the model"
+    try:
+        record = parse_record(path.read_bytes())
+    except OSError as error:
+        raise CliError(f"{path}: cannot be read ({error.strerror}); {remedy}") from None
+    if record is None:
+        raise CliError(f"{path}: is not the record of a model; {remedy}")
+    if record["format"] > FORMAT:
+        raise CliError(f"{path}: is from a later release of Umbel; check the model with that release")
+    return record
+
+
+def check_model(model: Path, record: Record) -> tuple[bool, str]:
+    """Returns whether the file has the record's shared tensors, and a sentence on what it holds. Raises CliError."""
+    try:
+        arrays = map_tensors(model)
+    except (OSError, ValueError) as error:
+        raise CliError(f"{model}: {error}; name a model that a job has written") from None
+    tensors = record["tensors"]
+    which = f"of {record['manifest']['metadata']['name']} after round {record['round']}"
+    missing = [name for name in tensors["names"] if name not in arrays]
+    if missing:
+        return False, f"is not the model {which}: it lacks {len(missing)} of its tensors, such as {missing[0]!r}"
+    digest = digest_tensors({name: arrays[name] for name in tensors["names"]})
+    others = len(arrays.keys() - set(tensors["names"]))
+    unchecked = f"; its other tensors ({others}) are not in the record, and were not checked" if others else ""
+    if digest == tensors["digest"]:
+        return True, f"is the model {which}, {digest}{unchecked}"
+    if digest == tensors.get("personalDigest"):
+        return True, f"is this silo's personal model {which}, whose shared model is {tensors['digest']}{unchecked}"
+    hint = "; a silo's personal model matches only that silo's record" if record.get("personalModels") else ""
+    return False, f"is not the model {which}: its tensors have the digest {digest}, and not {tensors['digest']}{hint}"

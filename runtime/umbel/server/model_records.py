@@ -1,0 +1,85 @@
+"""A server's part in the records of its job's models: it keeps the origin, and tells the silos and the object store."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import tempfile
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.common.silo_rows import SiloRow
+from umbel.provenance.digest import describe_tensors, map_tensors
+from umbel.provenance.origin import Origin, write_origin
+from umbel.provenance.record import build_record, narrow_record, read_history
+from umbel.provenance.record_file import Record, encode_record, name_record
+from umbel.rounds.view import View
+from umbel.server.storage import model_uri
+from umbel.server.telemetry.logs import Log
+
+
+class ModelRecords:
+    """No fault in here stops the job, or keeps anybody from getting the model.
+
+    ``config_of``: returns the config that a silo's code gets. ``rows_at``: returns the silos' rows at the job's end.
+    """
+
+    def __init__(
+        self,
+        state: Path,
+        origin: Origin,
+        config_of: Callable[[str], Mapping[str, object]],
+        rows_at: Callable[[str, str], list[SiloRow]],
+        log: Log,
+    ) -> None:
+        self._state = state
+        self._origin = origin
+        self._config_of = config_of
+        self._rows_at = rows_at
+        self._log = log
+        self._final: Record | None = None  # without the tensors, which each silo describes itself
+
+    def save(self) -> None:
+        try:
+            write_origin(self._state, self._origin)
+        except OSError as error:
+            self._log("record_failed", reason=error.strerror or "input/output error")
+
+    def describe_to_silo(self, silo: str, ended: View, round: int) -> str:
+        """Returns a silo's copy of the final model's record, as JSON. The devices of a pool get none."""
+        if ended.phase != "Complete" or "pool" in self._origin.manifest["spec"]:
+            return ""
+        if self._final is None:
+            self._final = build_record(self._with_ending(ended), read_history(self._state, round), round, {})
+        return json.dumps(narrow_record(self._final, self._config_of(silo)), separators=(",", ":"))
+
+    async def finish(self, ended: View, edits: Mapping[str, float], model: Path) -> None:
+        """Completes the origin. The outcome is saved at once, because the digest of a large model takes a while."""
+        self._origin = replace(
+            self._with_ending(ended), edits={name: value for name, value in edits.items() if name != "suspend"}
+        )
+        self.save()
+        try:
+            tensors = await asyncio.to_thread(lambda: describe_tensors(map_tensors(model)))
+        except (OSError, ValueError):
+            self._log("record_failed", reason="the final model cannot be read")
+            return
+        self._origin = replace(self._origin, tensors=tensors)
+        self.save()
+
+    def export(self, output_uri: str, round: int) -> None:
+        """Writes the final model's record beside its copy. Credentials that allow only the model's key refuse that."""
+        record = build_record(self._origin, read_history(self._state, round), round, self._origin.tensors)
+        try:
+            with tempfile.NamedTemporaryFile(dir=self._state) as file:
+                file.write(encode_record(record))
+                file.flush()
+                model_uri.export(Path(file.name), name_record(output_uri))
+        except OSError as error:
+            self._log("record_failed", reason=error.strerror or "input/output error")
+        except model_uri.ModelUriError as error:
+            self._log("record_failed", reason=str(error))
+
+    def _with_ending(self, ended: View) -> Origin:
+        return self._origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))

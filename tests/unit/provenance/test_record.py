@@ -1,0 +1,131 @@
+"""What a model's record says, and what it must not say."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from umbel.common.silo_rows import SiloRow
+from umbel.job import parse, resolve
+from umbel.provenance import origin as origins
+from umbel.provenance.record import build_record, narrow_record, parse_history
+from umbel.rounds.saved_state import RESUMED
+
+DIGEST = "sha256:" + "a" * 64
+NOISE = {"differentialPrivacy": {"unit": "Member", "epsilon": 8, "delta": 1e-5, "clip": 1}}
+
+
+def start(made_by: str = origins.HUB, state: Path = Path("/nowhere"), **sections: Any) -> origins.Origin:
+    spec = {"app": {"client": "client:app"}, "silos": [{"name": name, "dataset": "d"} for name in "abcd"], **sections}
+    manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
+    manifest["metadata"] = {"name": "j", "annotations": {"note": "SECRET-annotation"}}
+    return origins.start_origin(state, resolve(parse(manifest)), "uid", made_by, has_rounds=False)
+
+
+def attempt(round: int, **changes: Any) -> str:
+    line = {"round": round, "attempt": 1, "outcome": "Committed", "invited": 4, "full": 4, "partial": 0}
+    return json.dumps(line | {"train": {"loss": 2 / round}, "evaluate": {"loss": 1 / round}} | changes)
+
+
+def record(origin: origins.Origin, *lines: str, round: int = 2) -> dict[str, Any]:
+    return build_record(origin, parse_history(lines or (attempt(1), attempt(2)), round), round, {})
+
+
+def test_the_best_models_record_ends_at_its_round_but_has_all_the_privacy_spent() -> None:
+    lines = [attempt(1, outcome="Abandoned", full=1), attempt(1, attempt=2), attempt(2, epsilon=1.5)]
+    best = record(start(privacy=NOISE), *lines, attempt(2, epsilon=1.5), attempt(3, epsilon=2.5), '{"round": 4, "at')
+    assert best["rounds"] == {"committed": 2, "abandonedAttempts": 1, "fullUpdates": 8, "partialUpdates": 0}
+    assert best["metrics"] == {"train": {"loss": 1}, "evaluate": {"loss": 0.5}}
+    assert best["privacy"] == {"unit": "Member", "epsilon": 2.5, "delta": 1e-5, "holds": True}
+    assert not record(start(origins.SIMULATION, privacy=NOISE))["privacy"]["holds"]
+
+
+@pytest.mark.parametrize(
+    ("sections", "second_round", "obstacle"),
+    [
+        ({}, attempt(2), ""),
+        ({}, attempt(2, full=3, partial=1), "1 of the 2 rounds lacked a full update"),
+        ({}, attempt(2, invited=3, full=3), "1 of the 2 rounds lacked a full update"),
+        ({}, attempt(2, invited=5, full=5), "the job's silos have changed"),
+        ({}, "damaged", "the history lacks 1 of the 2 rounds"),
+        ({"privacy": NOISE}, attempt(2), "differential privacy adds noise"),
+        (
+            {"rounds": {"mode": "Buffered", "updates": 3}},
+            attempt(2),
+            "in buffered mode, the order of the updates counts",
+        ),
+    ],
+)
+def test_a_run_is_repeatable_only_with_every_full_update_and_no_noise(
+    sections: dict[str, Any], second_round: str, obstacle: str
+) -> None:
+    made = record(start(**sections), attempt(1), second_round)
+    assert (made["repeatable"], made["notRepeatableBecause"]) == (not obstacle, [obstacle] if obstacle else [])
+
+
+def test_a_test_silo_owes_no_update_and_a_resumed_script_is_no_promise() -> None:
+    silos = [*({"name": name, "dataset": "d"} for name in "abcd"), {"name": "e", "dataset": "d", "role": "Evaluate"}]
+    origin = start(silos=silos, results={"bySilo": True})
+    assert record(origin)["repeatable"]
+    assert not record(origin.with_ending("Complete", RESUMED, ()))["repeatable"]
+
+
+@pytest.mark.parametrize(
+    ("made_by", "image", "described"),
+    [
+        (origins.HUB, f"r.example/i@{DIGEST}", {"name": f"r.example/i@{DIGEST}", "digest": DIGEST}),
+        (origins.HUB, "r.example/i:1", {"name": "r.example/i:1", "digest": None}),
+        (origins.RUN, f"r.example/i@{DIGEST}", None),
+    ],
+)
+def test_only_an_image_that_has_run_is_named(made_by: str, image: str, described: Any) -> None:
+    assert record(start(made_by, app={"client": "client:app", "image": image}))["image"] == described
+
+
+def test_secrets_and_the_settings_of_single_silos_are_left_out() -> None:
+    config = {"hfToken": "SECRET1", "db": {"password": "SECRET2"}, "max_token": 512, "tokenizer": "bert"}
+    config |= {"api_key": "SECRET3", "source": "see https://me:SECRET4@data.example/x?sig=SECRET5 first"}
+    origin = start(
+        app={"client": "client:app", "config": config},
+        model={"output": {"uri": "s3://SECRET8/model.safetensors"}, "credentialsSecret": "secret9"},
+        tracking={"mlflow": "https://SECRET10.example"},
+        strategy={"weights": dict.fromkeys("abcd", 4711)},
+        silos=[{"name": name, "dataset": "d", "config": {"ward": "SECRET11"}} for name in "abcd"],
+    )
+    made = record(origin.with_ending("Complete", "", [SiloRow("a", "Ended", "Code", "SECRET12", rounds="Some")]))
+    text = json.dumps(made)
+    assert not [word for word in ("SECRET", "secret9", "4711") if word in text]
+    app = made["manifest"]["spec"]["app"]
+    kept = [app["config"][name] for name in ("max_token", "tokenizer", "source")]
+    assert kept == [512, "bert", "see https://data.example/x first"]
+    assert made["silos"] == [{"name": "a", "rounds": "Some"}]
+
+
+def test_secrets_among_a_scripts_arguments_are_left_out() -> None:
+    origin = start(app={"script": "train.py", "args": ["--token", "SECRET", "--api-key=SECRET", "--lr", "1"]})
+    assert origin.manifest["spec"]["app"]["args"] == ["--token", "(omitted)", "--api-key=(omitted)", "--lr", "1"]
+
+
+def test_a_silos_copy_has_its_own_config_and_nothing_of_the_others() -> None:
+    names = ("north", "south", "west", "east")
+    origin = start(silos=[{"name": name, "dataset": f"{name}-scans"} for name in names])
+    whole = record(origin.with_ending("Complete", "", [SiloRow(name, "Ended") for name in names]))
+    narrowed = narrow_record(whole, {"ward": 7, "password": "SECRET"})
+    assert narrowed["manifest"]["spec"]["app"]["config"] == {"ward": 7, "password": "(omitted)"}
+    assert not [word for word in (*names, "Updates", "quorum", "Because") if word in json.dumps(narrowed)]
+
+
+def test_every_release_that_has_run_the_job_is_listed(tmp_path: Path) -> None:
+    (this_release,) = start().releases
+    origins.write_origin(tmp_path, replace(start(), releases=["0.0.1"]))
+    origins.write_origin(tmp_path, start(state=tmp_path))
+    assert start(state=tmp_path).releases == ["0.0.1", this_release]
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", "7", '"uid"', '{"uid": "a"'])
+def test_a_damaged_origin_counts_as_none(text: str) -> None:
+    assert origins.parse_origin(text) is None
