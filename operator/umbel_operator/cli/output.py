@@ -9,7 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+import click
+
 from umbel.common.files import replacing
+from umbel.errors import CliError
+from umbel.provenance.record_file import NO_RECORD, Record, locate_record, write_record
 
 
 @contextlib.contextmanager
@@ -24,6 +28,18 @@ def writing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
         return
     with replacing(target, mode=mode, mark=secrets.token_hex(4)) as file:  # two commands may write the same file
         yield file
+
+
+def save_record(job: str, model: Path, record: Record | None) -> None:
+    """Writes the record beside a model that was just written, or says that there is none. Raises CliError."""
+    try:
+        write_record(model, record)
+    except OSError as error:
+        raise CliError(
+            f"{locate_record(model)}: cannot be written: {error.strerror}; the model itself is whole"
+        ) from None
+    if record is None:
+        click.echo(f"{job}: its model {NO_RECORD}", err=True)
 
 
 def is_special(path: Path) -> bool:

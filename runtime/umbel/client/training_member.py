@@ -15,6 +15,7 @@ from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
+from umbel.client.model_record import store_record
 from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
@@ -231,6 +232,10 @@ class TrainingMember(Member):
                 # Once the server has ended, this client is stopped. So it must not be writing a large model by then.
                 if storing.done() or self._code.has_stored(finished):
                     break
+            if self._code.has_stored(finished):
+                transfer = self._code.transfer
+                shared = transfer.down.views(transfer.job.query.model_in(transfer.model))
+                await asyncio.to_thread(store_record, self._code.folders[0], finished.record_json, shared)
             with contextlib.suppress(TransportError):  # the server may be gone
                 await link.send(stored())
             log.info("the final model is in %s", await storing)

@@ -31,6 +31,7 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.forking import servers
 from umbel.runner.identities import Identities
 from umbel.runner.measuring import measuring
+from umbel.runner.model_records import write_model_records
 from umbel.runner.processes import CommandLines
 from umbel.runner.progress import NOTHING, Presenter
 from umbel.runner.remote import hosting
@@ -184,6 +185,7 @@ def _copy_model(run: RunDirectory, status: Status | None) -> bool:
     if not found:
         return False
     _copy(found[0], run.model)
+    write_model_records(run, {run.model: int(found[0].parent.name.removeprefix("checkpoint-"))})
     return True
 
 
@@ -193,6 +195,7 @@ def _copy_best(run: RunDirectory, status: Status | None) -> str:
     if not best or not Path(best["path"]).is_file():
         return ""
     _copy(Path(best["path"]), run.best)
+    write_model_records(run, {run.best: best["round"]})
     return as_best(best)
 
 

@@ -23,6 +23,7 @@ from umbel.server.handlers.preflights import Preflights
 from umbel.server.handlers.return_schedule import ReturnSchedule
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.handlers.uploads import Uploads
+from umbel.server.model_records import ModelRecords
 from umbel.server.served_model import ServedModel
 from umbel.server.storage.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
@@ -53,8 +54,10 @@ class EngineDriver:
         uploads: Uploads,
         worker: WorkerThread,
         log: Log,
+        records: ModelRecords,
         uid: str = "",
     ) -> None:
+        self._records = records
         self.coordinator = coordinator(self)
         self.engine = self.coordinator.engine
         self.strategy = self.coordinator.model.strategy
@@ -267,6 +270,7 @@ class EngineDriver:
         view = self.engine.view(self.clock())
         message = messages.finished(view.phase, view.reason, self.model.version, self.model.digest)
         message.finished.committed.CopyFrom(messages.committed(self.coordinator, silo))
+        message.finished.record_json = self._records.describe_to_silo(silo, view, self.model.version)
         return message
 
 

@@ -20,6 +20,7 @@ from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.core.spooled_model import SpooledModel
 from umbel.job import FederatedJob
+from umbel.provenance import origin
 from umbel.rounds import events as ev
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.members.pool import PoolMembership
@@ -32,6 +33,7 @@ from umbel.server.handlers.join_limit import JoinLimit
 from umbel.server.handlers.service import FederationService
 from umbel.server.handlers.sessions import Sessions
 from umbel.server.handlers.uploads import Uploads
+from umbel.server.model_records import ModelRecords
 from umbel.server.options import Options
 from umbel.server.ports import Ports
 from umbel.server.served_model import ServedModel
@@ -105,6 +107,7 @@ class JobServer:
         self._model = self._served_model(model)
         self._spare = use_spare_memory(job, start.down, beside_silos=options.starting is not None)
         self._uploads = self._new_uploads(model)
+        self._records = self._model_records(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
         silos.restore_final(options.state, ended=self._ended_before)
@@ -139,6 +142,15 @@ class JobServer:
         memory = self._spare.upload_bytes or spec.server.upload_bytes
         return Uploads(model.query.reply, self._members, forgets=spec.pool is not None, memory=memory)
 
+    def _model_records(self, model: GlobalModel) -> ModelRecords:
+        options = self._options
+        made_by = origin.HUB if options.operator else origin.RUN
+        has_rounds = self._start.info is not None and self._start.round > 0
+        started = origin.start_origin(options.state, self._job, options.uid, made_by, has_rounds=has_rounds)
+        started = replace(started, personal_models=getattr(model.strategy, "is_personal", False))
+        rows_at = self._publication.silos.rows
+        return ModelRecords(options.state, started, self._job.spec.settings().of, rows_at, self._log)
+
     def _engine_driver(self, model: GlobalModel, best: BestModel, epoch: int) -> EngineDriver:
         job = self._job
         start = self._start
@@ -161,6 +173,7 @@ class JobServer:
             uploads=uploads,
             worker=self._worker,
             log=self._log,
+            records=self._records,
             uid=self._options.uid,
         )
 
@@ -192,6 +205,8 @@ class JobServer:
         """Run the job. Returns its outcome, Complete or Failed; None if a signal has stopped the server."""
         if self._start.info is None:
             await self._saver.write_checkpoint(0, self._driver.coordinator.state())
+        if not self._ended_before:
+            self._records.save()
         await self._model.publish(self._start.round)
         ports = await self._listen()
         self._trackers.start()
@@ -230,6 +245,8 @@ class JobServer:
             return
         ended = self._driver.view()
         self._sessions.silos.store_final(self._options.state, ended.phase, ended.reason)
+        edits = {name: value for name, (_, value) in self._driver.engine.snapshot()["edits"].items()}
+        await self._records.finish(ended, edits, self._publication.model_path)
         await self._export()
         if self._trackers.active:
             await asyncio.to_thread(self._trackers.finish, self._driver.view().phase, self._publication.model_path)
@@ -257,6 +274,7 @@ class JobServer:
             return
         try:
             await asyncio.to_thread(model_uri.export, self._publication.model_path, uri)
+            await asyncio.to_thread(self._records.export, uri, self._model.version)
             self._publication.output_written()
         except model_uri.ModelUriError as error:
             self._publication.output_failed(str(error))

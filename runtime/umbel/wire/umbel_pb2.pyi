@@ -437,20 +437,22 @@ class Extension(_message.Message):
     def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., timeout_seconds: _Optional[float] = ...) -> None: ...
 
 class Finished(_message.Message):
-    __slots__ = ("outcome", "reason", "has_model", "model_version", "model_digest", "committed")
+    __slots__ = ("outcome", "reason", "has_model", "model_version", "model_digest", "committed", "record_json")
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     HAS_MODEL_FIELD_NUMBER: _ClassVar[int]
     MODEL_VERSION_FIELD_NUMBER: _ClassVar[int]
     MODEL_DIGEST_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    RECORD_JSON_FIELD_NUMBER: _ClassVar[int]
     outcome: str
     reason: str
     has_model: bool
     model_version: int
     model_digest: str
     committed: Committed
-    def __init__(self, outcome: _Optional[str] = ..., reason: _Optional[str] = ..., has_model: bool = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ...) -> None: ...
+    record_json: str
+    def __init__(self, outcome: _Optional[str] = ..., reason: _Optional[str] = ..., has_model: bool = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., record_json: _Optional[str] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ("reason", "message", "permanent", "seconds")

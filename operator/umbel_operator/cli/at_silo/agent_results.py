@@ -18,6 +18,7 @@ from umbel.client import own_metrics
 from umbel.common import kept_log
 from umbel.common.failure import bounded
 from umbel.errors import CliError
+from umbel.provenance.record_file import name_record, parse_record
 from umbel_operator import kube, names
 from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.audit.store import RecordSecrets, RecordStore
@@ -27,11 +28,12 @@ from umbel_operator.agent.settings import site
 from umbel_operator.agent.trials.results import AloneResult, TrainedAlone
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
-from umbel_operator.cli.output import is_special, writing
+from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.cli.results import volume_reader
 from umbel_operator.kube.kubeconfig import AccessError
 
 MODEL = "model.safetensors"
+RECORD = name_record(MODEL)
 UID = click.option("--uid", default="", help="Prefix of the job's uid, if several jobs had that name.")
 IMAGE = click.option("--image", default="", help="Image of the pod that reads the volume; the job's by default.")
 T = TypeVar("T")
@@ -121,7 +123,7 @@ def _trained_alone(state: StoredClientState) -> Mapping[int, Mapping[str, float]
 @IMAGE
 @silo_options
 def model(job: str, output: Path | None, uid: str, image: str, **where: Any) -> None:
-    """Copy this silo's final model of JOB into a file. It includes the silo's private parameters."""
+    """Copy this silo's final model of JOB into a file, with its record. It includes the silo's private parameters."""
     state = StoredClientState(job, uid, image, AgentState.of(**where))
     out = output or Path(f"{state.job}.safetensors")
     try:
@@ -131,6 +133,10 @@ def model(job: str, output: Path | None, uid: str, image: str, **where: Any) -> 
                 raise CliError(f"{state.job}: this silo has no final model; {remedy}")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
+    if not is_special(out):
+        content = io.BytesIO()
+        state.copy(content, on_volume=[RECORD], in_folder=[f"{directory.STATE}/{RECORD}"])
+        save_record(state.job, out, parse_record(content.getvalue()))
     click.echo(out, err=is_special(out))
 
 
