@@ -65,8 +65,9 @@ PART_slow       := $(SLOW) -m "$(LIGHT)"
 PART_smoke      := $(SMOKE) -m "frameworks and essential"
 PART_released   := tests/released -m "not ($(LIGHT)) and not $(SYSTEM)"
 PART_jobs       := $(call except,tests/released tests/journeys) -m "process and not essential and not frameworks and not $(SYSTEM)"
-PART_torch      := $(call except,tests/released tests/journeys $(ADAPTERS)) -m "$(WITH_TORCH)"
+PART_torch      := $(call except,tests/released tests/journeys tests/gpu $(ADAPTERS)) -m "$(WITH_TORCH)"
 PART_adapters   := $(ADAPTERS) -m "$(WITH_TORCH)"
+PART_gpu        := tests/gpu -m frameworks
 PART_api        := $(call except,tests/monitoring tests/journeys) -m "(api or system) and not slurm and not cluster"
 PART_monitoring := tests/monitoring -m "api or system"
 PART_slurm      := tests/agent tests/slurm -m "slurm and not cluster"
@@ -78,7 +79,7 @@ PART_journeys   := tests/journeys -m "process and not essential"
 PART_pods       := tests/journeys -m cluster
 
 IN_CI := test test-slow test-smoke test-released test-agent
-FRAMEWORK_PARTS := test-jobs test-torch test-adapters
+FRAMEWORK_PARTS := test-jobs test-torch test-gpu test-adapters
 SYSTEM_PARTS := test-api test-monitoring test-slurm test-journeys test-pods test-cluster test-install test-demo
 VERSION_PARTS := test-versions test-oldest
 .PHONY: $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
@@ -111,6 +112,9 @@ test-jobs: .venv/.frameworks  ## part: jobs in real processes, the transports, a
 
 test-torch: .venv/.frameworks  ## part: scripts, examples and DP-SGD with torch and the other frameworks
 	$(PYTEST) $(MORE_WORKERS) $(PART_torch)
+
+test-gpu: .venv/.frameworks  ## part: a dozen tiny jobs on this machine's accelerator, or else on its CPU
+	$(PYTEST) $(PART_gpu)
 
 test-adapters: .venv/.frameworks  ## part: `federate` for each framework, and Flower's apps
 	$(PYTEST) $(PARALLEL) $(PART_adapters)

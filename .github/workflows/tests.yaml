@@ -66,7 +66,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-smoke, test-released, test-jobs, test-torch, test-adapters]
+        target: [test-smoke, test-released, test-jobs, test-torch, test-gpu, test-adapters]
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
