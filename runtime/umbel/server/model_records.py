@@ -14,6 +14,7 @@ from umbel.provenance.digest import describe_tensors, map_tensors
 from umbel.provenance.origin import Origin, write_origin
 from umbel.provenance.record import build_record, narrow_record, read_history
 from umbel.provenance.record_file import Record, encode_record, name_record
+from umbel.rounds.events import UNSET
 from umbel.rounds.view import View
 from umbel.server.storage import model_uri
 from umbel.server.telemetry.logs import Log
@@ -56,9 +57,8 @@ class ModelRecords:
 
     async def finish(self, ended: View, edits: Mapping[str, float], model: Path) -> None:
         """Completes the origin. The outcome is saved at once, because the digest of a large model takes a while."""
-        self._origin = replace(
-            self._with_ending(ended), edits={name: value for name, value in edits.items() if name != "suspend"}
-        )
+        edits = {name: value for name, value in edits.items() if name != "suspend" and value != UNSET}
+        self._origin = replace(self._with_ending(ended), edits=edits)
         self.save()
         try:
             tensors = await asyncio.to_thread(lambda: describe_tensors(map_tensors(model)))
