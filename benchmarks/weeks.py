@@ -12,17 +12,18 @@ from __future__ import annotations
 import argparse
 import sys
 import tempfile
+from importlib import import_module
 from pathlib import Path
 from statistics import mean
+from typing import Any
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
+weeks = import_module("unit.faults.weeks")  # by name, since mypy does not read tests/
 
-from unit.faults.weeks import Losses, Study, Weeks
 
-
-def play(study: Study, seed: int, *, masks: bool) -> Losses:
+def play(study: Any, seed: int, *, masks: bool) -> Any:
     with tempfile.TemporaryDirectory() as folder:
-        return Weeks(study, seed, Path(folder) if masks else None).play()
+        return weeks.Weeks(study, seed, Path(folder) if masks else None).play()
 
 
 def main() -> None:
@@ -32,7 +33,7 @@ def main() -> None:
     options = parser.parse_args()
     print("| clients | hours of training thrown away | missing updates | rounds without the largest silo | days |")
     print("|---|---|---|---|---|")
-    for title, study in (("that train again", Study(keeps_work=False)), ("that keep their work", Study())):
+    for title, study in (("that train again", weeks.Study(keeps_work=False)), ("that keep their work", weeks.Study())):
         jobs = [play(study, seed, masks=options.masks) for seed in range(options.seeds)]
         columns = ("hours_thrown_away", "missing_updates", "rounds_without_largest", "days")
         print("|", title, *(f"| {mean(getattr(job, column) for job in jobs):.1f}" for column in columns), "|")
