@@ -129,6 +129,9 @@ def _docker(folder: Path) -> Iterator[str]:
             yield program
         finally:
             server.terminate()
+            server.wait()
+            # After a container with the machine's network, the daemon leaves this mounted.
+            subprocess.run(["umount", folder / "run/netns/default"], capture_output=True, check=False)
 
 
 def _wrap(name: str, folder: Path, variables: dict[str, str], preamble: str = "") -> str:
