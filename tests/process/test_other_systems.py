@@ -112,7 +112,7 @@ def test_a_preflight_starts_its_processes_without_the_fork_handlers_of_grpc(run:
 @pytest.mark.usefixtures("as_on_macos")
 def test_shared_memory_can_grow() -> None:
     code = "from umbel.client.usercode.memory import *\n"
-    code += "d = create('x'); grow(d, 8); grow(d, 2**20); view(d, 2**20)[:] = 1"
+    code += "d = Shared.create().private; grow(d, 8); grow(d, 2**20); view(d, 2**20)[:] = 1"
     subprocess.run([sys.executable, "-c", code], check=True)
 
 

@@ -138,6 +138,17 @@ def test_after_a_restart_in_the_last_round_the_script_has_its_variables(new_silo
         silo.train()
 
 
+@pytest.mark.parametrize("evaluates", [False, True])
+def test_a_restarted_script_has_its_variables_if_the_job_ends_early(new_silo: NewSilo, evaluates: bool) -> None:
+    silo = new_silo("--no-exchange")
+    silo.run_rounds(2)
+    silo.client.close()
+    if evaluates:
+        silo.validate()
+    silo.client.finished({"w": silo.model.copy()}, silo._context(silo.round))  # it would raise the script's NameError
+    assert silo.epochs() == "011"
+
+
 def test_a_damaged_top_costs_one_epoch_and_no_bit(new_silo: NewSilo) -> None:
     silo = new_silo("")
     silo.run_rounds(2)

@@ -10,8 +10,6 @@ from process.harness import Processes, manifest
 from safetensors.numpy import load_file
 from script.study import Study
 
-from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
-
 from .federation import ALONE, SILO, Federation
 from .test_ranks import LOOPBACK, completed
 from .user import SlurmUser
@@ -31,9 +29,8 @@ async def test_a_trainer_whose_rank_is_killed_resumes_to_the_model_of_its_plain_
     job["spec"]["app"] = {"script": "trainer_ranks.py", "args": ["{data}", framework], "sample": "sample"}
     federation = Federation(processes, tmp_path, job, study.folder)
     command = federation.client("--rank-host", "127.0.0.1", "--data", data, **LOOPBACK)
-    await large_site_user.until_phase(await large_site_user.submit(command, tasks=2, nodes=nodes), JobPhase.ENDED)
-    assert not (data / "dies").exists(), large_site_user.said()
     await completed(large_site_user, await large_site_user.submit(command, tasks=2, nodes=nodes))
+    assert not (data / "dies").exists()
     model = load_file(tmp_path / "state/model.safetensors")
     np.testing.assert_allclose(model["layer.weight"], plain["weight"], atol=1e-5)  # one rank adds in another order
     assert len((data / "steps-1").read_text()) == 4 + 1  # an epoch has one step

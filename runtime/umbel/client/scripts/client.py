@@ -87,6 +87,7 @@ class ScriptClient(Client):
         self._untold: tuple[Remark, ...] = ()  # those of the start and of an evaluation go with the next training
         self._version = -1  # the newest one that the process has got
         self._last_training = (0, b"")  # the round of the last one, and the digest of its model
+        self._waits_before_loop = False  # it has resumed at the top of a round, and has had no training since
         self._resumed = False
         self.lost_rounds = 0  # at the last training; see `count_lost_rounds`
         self.checkpoint: Path | None = None  # the folder that the script has written last, or resumes from
@@ -218,12 +219,17 @@ class ScriptClient(Client):
         # If the server has gone back to an earlier checkpoint, the script's work is that of a model that is gone.
         if version < self._version or self._has_other_model(task, parameters, ctx):
             self.close()
+        if task.kind == "finish" and self._waits_before_loop:  # see `_saved`
+            self.close()
         resumes = self._version < 0 and checkpoints.is_in(ctx.state)
         if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()
         if resumes and saved is None:
             saved = self._saved(task, ctx)
         process = self._running(ctx, saved)
+        if saved or task.kind != "evaluate":
+            is_at_top = bool(saved and saved.at_top and not process.started.has_trainer)
+            self._waits_before_loop = is_at_top and task.kind == "evaluate"
         ctx._progress.remarks = self._untold
         self._untold = ()
         if self._version < 0:
@@ -269,14 +275,14 @@ class ScriptClient(Client):
             saved = checkpoints.unpacked(ctx.state, new_folder(parent))
         else:
             saved = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoints(ctx))
-            # At the job's end, the script has to pass through its loop, or the code after it would lack its variables.
             top = None if task.kind == "finish" else checkpoints.successor_of(saved.folder, ctx.round)
             if top and _is_intact(top):
                 saved = Checkpoint(top, at_top=True)
             else:
                 checkpoints.verify(saved.folder)
         self.checkpoint = saved.folder
-        return saved
+        # At the job's end, the script has to pass through its loop, or the code after it would lack its variables.
+        return saved._replace(at_top=False) if task.kind == "finish" else saved
 
     def _checkpoints(self, ctx: Context) -> Path:
         """Returns the folder in which the script saves."""
