@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import secrets
 import sys
 import tempfile
 from typing import NamedTuple
@@ -44,7 +45,7 @@ class Shared(NamedTuple):
 
     @classmethod
     def create(cls) -> Shared:
-        return cls(*(create(f"umbel-{name}") for name in cls._fields))
+        return cls(*(create(f"umbel-{name}", grows=name == "private") for name in cls._fields))
 
     def buffers(self, job: JoinedJob) -> Buffers:
         """Makes room for a job. A whole reply lies behind the working copy."""
@@ -63,13 +64,19 @@ class Shared(NamedTuple):
             os.close(descriptor)
 
 
-def create(label: str) -> int:
-    """Returns a descriptor of new, empty memory. ``label`` is its name in /proc."""
+def create(label: str, *, grows: bool = False) -> int:
+    """Returns a descriptor of new, empty memory. ``label`` is its name in /proc. ``grows``: its size changes."""
     if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create(label, os.MFD_CLOEXEC)
-    # The shared memory of macOS gets its size only once, but a state may grow. A file without a name can.
-    with tempfile.TemporaryFile(prefix=label) as file:
-        return os.dup(file.fileno())
+    if grows:  # the shared memory of macOS gets its size only once, so this is a file without a name
+        with tempfile.TemporaryFile(prefix=label) as file:
+            return os.dup(file.fileno())
+    import _posixshmem  # type: ignore[import-not-found]  # on macOS; the standard library uses it too
+
+    name = f"/umbel-{secrets.token_hex(8)}"
+    descriptor = _posixshmem.shm_open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode=0o600)
+    _posixshmem.shm_unlink(name)
+    return int(descriptor)
 
 
 def grow(descriptor: int, size: int) -> None:
