@@ -9,69 +9,75 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.persons import Headcount
-from umbel.analytics.rows import columns_lacked, selected, step_of
-from umbel.analytics.suppression import published
+from umbel.analytics.rows import find_uncollected_columns, select_batches, step_of
+from umbel.analytics.suppression import suppress_if_small
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.manifest.thresholds import counts_small_silos, silo_minimum
 from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Silos, SilosRefused, question
 from umbel.tables.table import table_of
 
 
-def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any], needed: int = 0) -> dict[str, Any]:
+def summarize_basis(
+    silos: Silos, ctx: ProgramContext, index: int, sums: Mapping[str, Any], needed: int = 0
+) -> dict[str, Any]:
     """Returns the numbers of silos and rows behind a result. Raises ProgramError if too few silos take part.
 
-    ``found`` has the sums ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a model needs:
-    in each silo, or in the sum if the rules apply to that.
+    ``sums`` has ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a model needs: in each silo,
+    or in the sum if the rules apply to that.
     """
-    count = int(found["silos"])
-    of_each = silo_minimum(ctx, needed)
-    lacking, everyone = why_absent(silos, ctx, index, count)
-    check_enough(ctx, count, int(found["rows"]), needed, lacking)
-    result = {"silos": count, "rows": int(found["rows"]), "dropped": published(found["dropped"], ctx.min_examples)}
-    if count < len(silos):
-        result["rowsNeeded"] = of_each
-    if everyone:
-        result["leftOut"] = published(everyone["rows"] - found["rows"] - found["dropped"], ctx.min_examples)
-        if everyone["uncounted"]:
-            result["uncountedSilos"] = int(everyone["uncounted"])
-    return result | lacking
+    taking_part = int(sums["silos"])
+    needed_in_each = silo_minimum(ctx, needed)
+    not_collected, all_silos = ask_why_absent(silos, ctx, index, taking_part)
+    check_enough(ctx, taking_part, int(sums["rows"]), needed, not_collected)
+    dropped = suppress_if_small(sums["dropped"], ctx.min_examples)
+    result = {"silos": taking_part, "rows": int(sums["rows"]), "dropped": dropped}
+    if taking_part < len(silos):
+        result["rowsNeeded"] = needed_in_each
+    if all_silos:
+        result["leftOut"] = suppress_if_small(all_silos["rows"] - sums["rows"] - sums["dropped"], ctx.min_examples)
+        if all_silos["uncounted"]:
+            result["uncountedSilos"] = int(all_silos["uncounted"])
+    return result | not_collected
 
 
-def why_absent(silos: Silos, ctx: ProgramContext, index: int, count: int) -> tuple[dict[str, Any], dict[str, Any]]:
+def ask_why_absent(
+    silos: Silos, ctx: ProgramContext, index: int, taking_part: int
+) -> tuple[dict[str, Any], dict[str, Any]]:
     """Returns ``notCollected`` for the result, and the sum of `filtered_rows`. Both are empty if no silo is absent.
 
-    ``count`` silos take part. ``notCollected`` is None if it is not known.
+    ``notCollected`` is None if it is not known.
     """
-    if count == len(silos):
+    if taking_part == len(silos):
         return {}, {}
-    lacking: dict[str, Any] = {"notCollected": None}
-    everyone = {}
+    not_collected: dict[str, Any] = {"notCollected": None}
+    all_silos = {}
     with contextlib.suppress(SilosRefused):  # silos of Umbel 0.3 do not know the question
-        found = silos.sum("not_collected", step=index)
+        sums = silos.sum("not_collected", step=index)
         names = sorted((ctx.analysis or {})["columns"])
-        columns = [name for name, absent in zip(names, found["columns"], strict=True) if absent]
-        lacking = {"notCollected": {"silos": int(found["silos"]), "columns": columns}} if columns else {}
+        columns = [name for name, absent in zip(names, sums["columns"], strict=True) if absent]
+        not_collected = {"notCollected": {"silos": int(sums["silos"]), "columns": columns}} if columns else {}
     with contextlib.suppress(SilosRefused):  # and those of Umbel 0.2 do not know this one
-        everyone = silos.sum("filtered_rows", step=index)
-    return lacking, everyone
+        all_silos = silos.sum("filtered_rows", step=index)
+    return not_collected, all_silos
 
 
 def check_enough(
-    ctx: ProgramContext, silos: int, rows: int, needed: int, lacking: Mapping[str, Any], unit: str = "rows"
+    ctx: ProgramContext, silos: int, rows: int, needed: int, not_collected: Mapping[str, Any], unit: str = "rows"
 ) -> None:
     """Raises ProgramError unless enough silos take part, with enough rows. ``unit``: what ``rows`` counts."""
-    of_each = silo_minimum(ctx, needed)
+    needed_in_each = silo_minimum(ctx, needed)
     remedy = "leave out columns that are often missing, or widen `where`"
-    absent = lacking.get("notCollected")
+    absent = not_collected.get("notCollected")
     if absent:
-        which = f"{absent['silos']} of the silos {'has' if absent['silos'] == 1 else 'have'}"
-        remedy = f"{which} not collected {' or '.join(absent['columns'])}, so leave that out of the step"
+        subject = f"{absent['silos']} of the silos {'has' if absent['silos'] == 1 else 'have'}"
+        remedy = f"{subject} not collected {' or '.join(absent['columns'])}, so leave that out of the step"
     if silos < ctx.min_cohort:
         fault = (
-            f"only {silos} of the silos {'has' if silos == 1 else 'have'} at least {of_each} usable {unit}, and "
+            f"only {silos} of the silos {'has' if silos == 1 else 'have'} at least {needed_in_each} usable {unit}, and "
             f"spec.privacy.minCohort is {ctx.min_cohort}"
         )
-        if of_each > silo_minimum(ctx) and not absent:
+        # The model's size has raised the minimum, so a smaller model may pass.
+        if needed_in_each > silo_minimum(ctx) and not absent:
             raise ProgramError(f"TooManyParameters: {fault}; use fewer terms, so that fewer {unit} are needed")
         raise ProgramError(f"{fault}; {remedy}")
     if rows < ctx.min_examples:
@@ -88,7 +94,7 @@ class BasisQuestions:
     def not_collected(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         """Whether the silo sits a step out for columns that it has not collected, and which, in the order of names."""
         analysis, _ = step_of(ctx, step, Describe, Glm, Survival, Trees)
-        lacked = columns_lacked(analysis, step, table_of(ctx).settings)
+        lacked = find_uncollected_columns(analysis, step, table_of(ctx).settings)
         return {"silos": bool(lacked), "columns": np.isin(sorted(analysis.columns), lacked)}
 
     @question
@@ -98,10 +104,12 @@ class BasisQuestions:
         A silo with fewer than `minExamples` of them says only that, unless the analysis counts small silos.
         """
         analysis, _ = step_of(ctx, step, Describe, Glm, Survival, Trees)
-        own = Analysis.model_validate(ctx.analysis).steps[step].settings  # with its own filter, whatever the silo lacks
-        heads = Headcount()
-        for batch in selected(ctx, analysis, own, [next(iter(table_of(ctx).columns))]):
-            heads.add(batch)
-        rows, persons = map(int, heads.counts)
-        counted = persons >= ctx.min_examples or counts_small_silos(ctx)
-        return {"rows": rows * counted, "uncounted": not counted and ctx.min_examples > 1}
+        # `step_of` filters out all rows of a silo that lacks a column, so this takes the step as it was approved.
+        approved = Analysis.model_validate(ctx.analysis).steps[step].settings
+        any_column = next(iter(table_of(ctx).columns))
+        headcount = Headcount()
+        for batch in select_batches(ctx, analysis, approved, [any_column]):
+            headcount.add(batch)
+        rows, persons = map(int, headcount.counts)
+        is_counted = persons >= ctx.min_examples or counts_small_silos(ctx)
+        return {"rows": rows * is_counted, "uncounted": not is_counted and ctx.min_examples > 1}

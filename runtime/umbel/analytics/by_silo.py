@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from scipy.special import chdtrc
@@ -27,22 +27,35 @@ from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, R
 from umbel.tables.table import Table, table_of
 
 
-def _estimates_in(result: Mapping[str, Any]) -> dict[str, tuple[float, float | None, int | None, float]]:
-    """Returns the published means or effects of a result, with their standard errors, rows and steps of rounding."""
+class _Estimate(NamedTuple):
+    """A published mean or effect. ``step`` is that of its rounding. A silo sends the four numbers in this order."""
+
+    value: float | None
+    error: float | None
+    rows: int | None
+    step: float
+
+
+SUPPRESSED = _Estimate(None, None, None, 0)
+
+
+def _collect_estimates(result: Mapping[str, Any]) -> dict[str, _Estimate]:
+    """Returns the published effects of a model, or the unweighted means of a description."""
     if "coefficients" in result:
         return {
-            row["term"]: (row["estimate"], row["standardError"], result["rows"], row.get("step", 0))
+            row["term"]: _Estimate(row["estimate"], row["standardError"], result["rows"], row.get("step", 0))
             for row in ModelTerms(result).effects()
         }
-    found = {}
+    means = {}
     for column in () if result.get("weights") else result.get("columns", ()):
         summary = column["all"] or {}
         if summary.get("mean") is not None:
             deviation = summary.get("std")
             rows = summary["count"]
             error = deviation / math.sqrt(rows) if rows and deviation is not None else None
-            found[column["name"]] = summary["mean"], summary.get("standardError", error), rows, summary.get("step", 0)
-    return found
+            error = summary.get("standardError", error)  # only a rounded result has it
+            means[column["name"]] = _Estimate(summary["mean"], error, rows, summary.get("step", 0))
+    return means
 
 
 class BySiloQuestions:
@@ -57,18 +70,18 @@ class BySiloQuestions:
             raise Refusal("NotApproved", "the job has no spec.results.bySilo")
         if silos.count(ctx.silo) != 1:
             raise Refusal("InvalidPayload", "expected the names of the job's silos")
-        result = _alone(self, ctx, step)
+        result = _run_step_alone(self, ctx, step)
         values = np.zeros((len(silos), len(terms), 4))
         # Without the pooled model's reference level, a coefficient of the same name would mean something else.
-        own = _estimates_in(result) if result.get("references", {}) == references else {}
+        estimates = _collect_estimates(result) if result.get("references", {}) == references else {}
         for line, term in zip(values[silos.index(ctx.silo)], terms, strict=True):
-            found = own.get(term, (None,))
-            if None not in found:
-                line[:] = found
+            estimate = estimates.get(term, SUPPRESSED)
+            if None not in estimate:
+                line[:] = estimate
         return {"values": values}
 
 
-def _alone(app: object, ctx: QuestionContext, index: int) -> dict[str, Any]:
+def _run_step_alone(app: object, ctx: QuestionContext, index: int) -> dict[str, Any]:
     """Returns the rounded result of a step for this silo's rows, or nothing if the rules or the fit allow none."""
     analysis, step = step_of(ctx, index, Describe, Glm, Survival)
 
@@ -97,29 +110,33 @@ def add_estimates_by_silo(silos: Silos, names: Sequence[str], steps: Sequence[di
     """Gives ``bySilo`` to each description and model that has published means or effects."""
     for index, outcome in enumerate(steps):
         result = outcome.get("cox") or outcome
-        pooled = _estimates_in(result)
-        if pooled:
-            asked = {"silos": list(names), "terms": list(pooled), "references": result.get("references", {})}
-            values = silos.sum("own_estimates", step=index, **asked)["values"]
-            result["bySilo"] = [
-                {
-                    "term": term,
-                    "all": _row(*pooled[term]),
-                    "silos": [
-                        {"silo": name} | (_row(estimate, error, int(rows), step) if rows else _row(None, None, None, 0))
-                        for name, (estimate, error, rows, step) in zip(names, own, strict=True)
-                    ],
-                    "heterogeneity": heterogeneity(names, own[:, 0], own[:, 1], own[:, 3]),
-                }
-                for term, own in zip(pooled, values.swapaxes(0, 1), strict=True)
-            ]
+        pooled = _collect_estimates(result)
+        if not pooled:
+            continue
+        payload = {"silos": list(names), "terms": list(pooled), "references": result.get("references", {})}
+        values = silos.sum("own_estimates", step=index, **payload)["values"]  # by silo, term and field of `_Estimate`
+        result["bySilo"] = [
+            _compare_silos(term, pooled[term], names, by_silo)
+            for term, by_silo in zip(pooled, values.swapaxes(0, 1), strict=True)
+        ]
 
 
-def _row(estimate: float | None, error: float | None, rows: int | None, step: float) -> dict[str, Any]:
-    row = {"rows": rows, "estimate": estimate, "standardError": error, "low": None, "high": None, "step": step}
-    if estimate is not None and error is not None:
-        interval = wald(estimate, step, error)
-        row |= {end: interval[end] for end in ("low", "high")}
+def _compare_silos(term: str, pooled: _Estimate, names: Sequence[str], by_silo: Floats) -> dict[str, Any]:
+    silos = []
+    for name, (value, error, rows, step) in zip(names, by_silo, strict=True):
+        estimate = _Estimate(value, error, int(rows), step) if rows else SUPPRESSED
+        silos.append({"silo": name} | _to_row(estimate))
+    values, errors, _, steps = by_silo.T
+    measures = heterogeneity(names, values, errors, steps)
+    return {"term": term, "all": _to_row(pooled), "silos": silos, "heterogeneity": measures}
+
+
+def _to_row(estimate: _Estimate) -> dict[str, Any]:
+    value, error, rows, step = estimate
+    row = {"rows": rows, "estimate": value, "standardError": error, "low": None, "high": None, "step": step}
+    if value is not None and error is not None:
+        interval = wald(value, step, error)
+        row |= {"low": interval["low"], "high": interval["high"]}
     return row
 
 
@@ -137,23 +154,25 @@ def heterogeneity(names: Sequence[str], estimates: Floats, errors: Floats, steps
     steps = steps[used]
     weights = 1 / (errors**2 + rounding_variance(steps))
     freedom = len(used) - 1
+    # The exact Q is at most that of estimates as far from the mean, and errors as small, as the rounding allows.
     farthest = abs(values - np.average(values, weights=weights)) + steps / 2
     smallest_errors = errors - np.vectorize(error_slack)(errors, steps)
 
-    def cochran(chosen: Floats) -> float:
-        return float(chosen @ (values - np.average(values, weights=chosen)) ** 2) if np.ptp(values) else 0.0
+    def cochran_q(weights: Floats) -> float:
+        return float(weights @ (values - np.average(values, weights=weights)) ** 2) if np.ptp(values) else 0.0
 
-    statistic = cochran(weights)
-    without = weights * (1 - np.eye(len(used)))
+    statistic = cochran_q(weights)
+    leave_one_out = weights * (1 - np.eye(len(used)))  # line i has the weights without silo i
     excess = max(0.0, statistic - freedom)
     p = chdtrc(freedom, statistic)
-    apart = names[used[np.argmin([cochran(each) for each in without])]]
+    most_different = names[used[np.argmin([cochran_q(line) for line in leave_one_out])]]
     return {
         "q": statistic,
         "degreesOfFreedom": freedom,
         "p": p,
         "pAtLeast": chdtrc(freedom, np.square(farthest / smallest_errors).sum()),
         "iSquared": excess / statistic if excess else 0.0,
-        "tauSquared": excess * weights.sum() / (weights @ without.sum(axis=1)),
-        "mostDifferent": apart if p < SIGNIFICANT and freedom > 1 else None,
+        # (Q - df) / (Σw - Σw² / Σw), in a form that subtracts nothing in the denominator.
+        "tauSquared": excess * weights.sum() / (weights @ leave_one_out.sum(axis=1)),
+        "mostDifferent": most_different if p < SIGNIFICANT and freedom > 1 else None,
     }

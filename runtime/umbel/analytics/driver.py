@@ -90,11 +90,11 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     errors: list[ProgramError] = []
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
-        published = _published(ctx)
-        asked = informed(silos, analysis, done)
+        published = _published_state(ctx)
+        informed_silos = informed(silos, analysis, done)
         try:
-            result = required_results(analysis, done) | _run(asked, ctx, analysis, done)
-            published = _published(ctx)
+            result = required_results(analysis, done) | _run_step(informed_silos, ctx, analysis, done)
+            published = _published_state(ctx)
         except ProgramError as error:
             result = {"failed": f"step {index + 1} ({step.kind}): {error}"}
             errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
@@ -102,6 +102,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         ctx.save({"steps": done, **published})
     failures = [outcome["failed"] for outcome in done if "failed" in outcome]
     if len(failures) == len(done):
+        # After a restart, only the messages of the earlier failures are left.
         raise errors[0] if len(errors) == len(done) else ProgramError(failures[0])
     if failures:
         numbers = ", ".join(str(number) for number, outcome in enumerate(done, 1) if "failed" in outcome)
@@ -116,18 +117,20 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
     if ctx.named_silos:
         add_estimates_by_silo(informed(silos, analysis, done), ctx.named_silos, done)
-    return about | {"steps": [{k: v for k, v in own.items() if k != FITTED} for own in done]}
+    # The exact coefficients were kept only for the predictions of later steps.
+    steps = [{key: value for key, value in outcome.items() if key != FITTED} for outcome in done]
+    return about | {"steps": steps}
 
 
-def _published(ctx: ProgramContext) -> dict[str, Any]:
+def _published_state(ctx: ProgramContext) -> dict[str, Any]:
     """Returns the part of the state that later steps are checked against. A failed step adds nothing to it."""
     return {key: ctx.state[key] for key in (TABLES, CUTS) if key in ctx.state}
 
 
-def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]]) -> dict[str, Any]:
+def _run_step(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]]) -> dict[str, Any]:
     """Returns the checked result of the step after those that are ``done``."""
     index = len(done)
-    check = partial(_check, silos, ctx, analysis, done)
+    check = partial(_check_exact_result, silos, ctx, analysis, done)
     step = analysis.steps[index].settings
     rounded = is_rounded(ctx)
     match step:
@@ -146,7 +149,7 @@ def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[
     return result
 
 
-def _check(
+def _check_exact_result(
     silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]], result: dict[str, Any]
 ) -> None:
     with checking(result):

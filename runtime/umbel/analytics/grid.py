@@ -13,19 +13,19 @@ def snapped(value: float, digits: int) -> float:
     return float(f"{value:.{digits - 1}e}")
 
 
-def following(edge: float, digits: int) -> float:
+def next_grid_point(edge: float, digits: int) -> float:
     """Returns the next point of the grid."""
     return float(Context(prec=digits).next_plus(Decimal(repr(float(edge))))) if edge else ABOVE_ZERO
 
 
-def round_step(least: float) -> float:
-    """Returns the first of 1, 2 and 5 times a power of ten that is at least ``least``."""
-    exponent = math.floor(math.log10(least))
+def round_step(minimum: float) -> float:
+    """Returns the first of 1, 2 and 5 times a power of ten that is at least ``minimum``."""
+    exponent = math.floor(math.log10(minimum))
     steps = (float(f"{factor}e{exponent}") for factor in (1, 2, 5, 10, 20))
-    return next(step for step in steps if step >= least)
+    return next(step for step in steps if step >= minimum)
 
 
-def spread(low: float, high: float, bins: int, digits: int) -> list[float]:
+def spread_edges(low: float, high: float, bins: int, digits: int) -> list[float]:
     """Returns round edges at equal distances within [low, high], at most ``bins + 1``."""
     if not high - low > 1e6 * ABOVE_ZERO:
         return [snapped(low, digits)]

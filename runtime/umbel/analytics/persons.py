@@ -24,7 +24,7 @@ from umbel.tables.table import table_of
 # The first axis of `Headcount.counts`.
 ROWS = 0
 PERSONS = 1
-MOST_BITS = 2048  # for each person. A larger array is mostly empty, so only the cells that occur are kept
+MAX_BITS = 2048  # for each person. A larger array is mostly empty, so only the cells that occur are kept
 
 
 class Headcount:
@@ -41,32 +41,34 @@ class Headcount:
         """Counts the rows that ``where`` marks. ``cell`` has an index for each axis: one for all rows, or one each."""
         chosen = np.broadcast_to(where, len(next(iter(batch.values()))))
         cells = np.zeros(np.count_nonzero(chosen), np.int64)
+        # The indices of all axes become one index into the flat array.
         for index, length in zip(cell, self._shape, strict=True):
             cells = cells * length + (index[chosen].astype(np.int64) if np.ndim(index) else index)
         np.add.at(self._rows, cells, 1)
         if PERSON in batch and len(cells):
-            self._note(batch[PERSON][chosen].astype(np.int64), cells)
+            self._record_persons(batch[PERSON][chosen].astype(np.int64), cells)
 
-    def _note(self, persons: NDArray[np.int64], cells: NDArray[np.int64]) -> None:
-        if self._size > MOST_BITS:
+    def _record_persons(self, persons: NDArray[np.int64], cells: NDArray[np.int64]) -> None:
+        if self._size > MAX_BITS:
             self._pairs.append(pc.unique(pa.array(persons * self._size + cells)))
             return
-        (known, width) = self._bits.shape
+        capacity, width = self._bits.shape
         needed = int(persons.max()) + 1
-        if needed > known:
-            self._bits = np.concatenate([self._bits, np.zeros((max(needed - known, known), width), np.uint8)])
+        if needed > capacity:  # at least doubled, so that it is seldom copied
+            self._bits = np.concatenate([self._bits, np.zeros((max(needed - capacity, capacity), width), np.uint8)])
+        # Cell c is bit c % 8 of byte c // 8 in its person's line.
         np.bitwise_or.at(self._bits.reshape(-1), persons * width + (cells >> 3), (1 << (cells & 7)).astype(np.uint8))
 
     def add_with_margins(self, batch: Batch, row: Any, column: Any) -> None:
         """Counts in a table whose last row and column are its margins, which for persons are no sums of its cells."""
-        for line in row, self._shape[0] - 1:
-            for place in column, self._shape[1] - 1:
-                self.add(batch, line, place)
+        for row_or_margin in row, self._shape[0] - 1:
+            for column_or_margin in column, self._shape[1] - 1:
+                self.add(batch, row_or_margin, column_or_margin)
 
     @property
     def counts(self) -> Counts:
         """The rows of each cell, and then its persons."""
-        persons = self._rows
+        persons = self._rows  # unless the batches have identified any
         if self._pairs:
             pairs = pc.unique(pa.chunked_array(self._pairs)).to_numpy()
             persons = np.bincount(pairs % self._size, minlength=self._size)
@@ -76,7 +78,7 @@ class Headcount:
         return np.stack([self._rows, persons]).reshape(2, *self._shape)
 
 
-def by_person(ctx: QuestionContext, parts: Iterable[tuple[Batch, Floats]]) -> Iterator[Floats]:
+def sum_by_person(ctx: QuestionContext, parts: Iterable[tuple[Batch, Floats]]) -> Iterator[Floats]:
     """Takes matrices with a column for each row of their batch, and yields matrices with each person's sum of these."""
     sums: NDArray[np.float64] | None = None
     for batch, matrix in parts:

@@ -35,7 +35,7 @@ class PreparationQuestions:
         features = names_in(ctx.config).features
         table = _table(ctx)
         columns = [f"feature{number}" for number in range(len(features))]
-        heads = _headcount(len(features))
+        headcount = _headcount(len(features))
         sums = np.zeros(len(features))
         squares = np.zeros(len(features))
         for batch in table.batches_with_persons(columns):
@@ -43,8 +43,8 @@ class PreparationQuestions:
             sums += np.nansum(distances, axis=0)
             squares += np.nansum(distances**2, axis=0)
             for number, name in enumerate(columns):
-                heads.add(batch, number, where=np.isfinite(batch[name]))
-        counts, persons = heads.counts
+                headcount.add(batch, number, where=np.isfinite(batch[name]))
+        counts, persons = headcount.counts
         for name, count in zip(features, persons, strict=True):
             if 0 < count < ctx.min_examples:
                 fewer = "values of fewer persons" if table.settings.person else "fewer values"
@@ -54,26 +54,26 @@ class PreparationQuestions:
     @question
     def classes(self, ctx: QuestionContext) -> dict[str, Any]:
         """Counts the rows of each class."""
-        return {"counts": _class_heads(ctx)[0]}
+        return {"counts": _count_classes(ctx)[0]}
 
     @question
     def class_persons(self, ctx: QuestionContext) -> dict[str, Any]:
         """Counts the persons of each class. It is a question of its own, since silos of Umbel 0.4 cannot answer it."""
-        return {"counts": _class_heads(ctx)[1]}
+        return {"counts": _count_classes(ctx)[1]}
 
     @question
     def words(self, ctx: QuestionContext) -> dict[str, Any]:
         """Counts the lines in which each candidate occurs, so that a threshold counts examples."""
         vocabulary = _settings(ctx.config).vocabulary
         path = _path(ctx)
-        places = {word: place for place, word in enumerate(vocabulary.candidates if vocabulary else ())}
-        counts = np.zeros(len(places), np.int64)
+        indices = {word: index for index, word in enumerate(vocabulary.candidates if vocabulary else ())}
+        counts = np.zeros(len(indices), np.int64)
         lines = 0
         try:
             with path.open(encoding="utf-8-sig") as file:
                 for words in filter(None, map(str.split, file)):
                     lines += 1
-                    counts[[places[word] for word in places.keys() & words]] += 1
+                    counts[[indices[word] for word in indices.keys() & words]] += 1
         except (OSError, UnicodeError) as error:
             why = getattr(error, "strerror", "it is not UTF-8")
             raise Refusal("TextUnreadable", text=f"{path}: {why}; a vocabulary needs a text file") from None
@@ -91,7 +91,8 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         result |= _class_counts(silos, ctx)
     if settings.vocabulary:
         counts = dict(zip(settings.vocabulary.candidates, silos.sum("words")["counts"].tolist(), strict=True))
-        ranked = sorted((w for w in counts if counts[w] >= ctx.min_examples), key=lambda w: (-counts[w], w))
+        frequent = [word for word, count in counts.items() if count >= ctx.min_examples]
+        ranked = sorted(frequent, key=lambda word: (-counts[word], word))
         if not ranked:
             raise ProgramError(f"no candidate is in spec.privacy.minExamples ({ctx.min_examples}) lines; list others")
         result["vocabulary"] = ranked[: settings.vocabulary.size]
@@ -102,8 +103,8 @@ def _scaling(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     """Asks twice, because squares around zero would lose the digits of a small deviation from a large mean."""
     features = names_in(ctx.config).features
     first = silos.sum("moments", centers=[0.0] * len(features))
-    for name, having in zip(features, first["silos"], strict=True):
-        if having < ctx.min_cohort:
+    for name, silos_with_values in zip(features, first["silos"], strict=True):
+        if silos_with_values < ctx.min_cohort:
             fault = f"fewer than spec.privacy.minCohort ({ctx.min_cohort}) silos have values of {name!r}"
             raise ProgramError(f"{fault}; remove it from spec.data.features")
     centers = first["sums"] / first["counts"]
@@ -115,7 +116,7 @@ def _scaling(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
 
 def _class_counts(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     counts = silos.sum("classes")["counts"]
-    persons = counts
+    persons = counts  # if a silo is too old to count them
     try:
         persons = silos.sum("class_persons")["counts"]
     except SilosRefused as error:
@@ -145,7 +146,7 @@ def _require_enough(ctx: QuestionContext, count: int, *, of_persons: bool = Fals
         raise Refusal("TooFewRows", f"fewer {'persons ' if of_persons else ''}than spec.privacy.minExamples")
 
 
-def _class_heads(ctx: QuestionContext) -> NDArray[np.int64]:
+def _count_classes(ctx: QuestionContext) -> NDArray[np.int64]:
     """Returns the rows of each class, and then its persons."""
     table = _table(ctx)
     by_class = _headcount(len(names_in(ctx.config).classes))

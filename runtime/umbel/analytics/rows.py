@@ -30,28 +30,30 @@ def analysis_of(ctx: QuestionContext) -> Analysis:
     if Analysis not in ctx.cache:
         settings = TableSettings.model_validate(ctx.table)
         settings.check_rules(ctx.analysis)
-        ctx.cache[Analysis] = _sitting_out(Analysis.model_validate(ctx.analysis), settings)
+        ctx.cache[Analysis] = _sit_out_uncollected_steps(Analysis.model_validate(ctx.analysis), settings)
     analysis: Analysis = ctx.cache[Analysis]
     return analysis
 
 
-def _sitting_out(analysis: Analysis, settings: TableSettings) -> Analysis:
+def _sit_out_uncollected_steps(analysis: Analysis, settings: TableSettings) -> Analysis:
     """Gives each step that uses a column which the silo has not collected a filter that none of its rows passes.
 
     All questions and checks then agree that the silo is not in that step.
     """
     steps = list(analysis.steps)
     for index, step in enumerate(steps if settings.not_collected else ()):
-        absent = columns_lacked(analysis, index, settings)
+        absent = find_uncollected_columns(analysis, index, settings)
         if absent:
-            nobody = step.settings.model_copy(update={"where": f"`{absent[0]}` is not missing"})
-            steps[index] = step.model_copy(update={step.kind: nobody})
+            without_rows = step.settings.model_copy(update={"where": f"`{absent[0]}` is not missing"})
+            steps[index] = step.model_copy(update={step.kind: without_rows})
     return analysis.model_copy(update={"steps": tuple(steps)})
 
 
-def columns_lacked(analysis: Analysis, index: int, settings: TableSettings) -> list[str]:
+def find_uncollected_columns(analysis: Analysis, index: int, settings: TableSettings) -> list[str]:
     """Returns the columns that a step needs from the file, and that the silo has not collected."""
-    used = {own for name in columns_used(analysis, index) for own in (name, *analysis.ancestors(name))}
+    used: set[str] = set()
+    for name in columns_used(analysis, index):
+        used |= {name, *analysis.ancestors(name)}
     read = {name: column for name, column in analysis.columns.items() if name in used and not column.compute}
     return [name for name, column in read.items() if settings.lacks(column.from_ or name)]
 
@@ -66,34 +68,34 @@ def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analy
     return analysis, step
 
 
-def checked(values: object, shape: tuple[int, ...]) -> Floats:
+def check_array(values: object, shape: tuple[int, ...]) -> Floats:
     """Returns a copy of a payload's array. Raises Refusal."""
     if not isinstance(values, np.ndarray) or values.shape != shape or not np.isfinite(values).all():
         raise Refusal("InvalidPayload", f"expected finite numbers of the shape {shape}")
     return values.astype(np.float64)
 
 
-def selected(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterable[str]) -> Iterator[Batch]:
+def select_batches(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterable[str]) -> Iterator[Batch]:
     """Yields the columns ``names`` of the rows that pass the step's filter, and their persons if the site has them."""
     names = list(names)
-    for batch in table_of(ctx).batches_with_persons(dict.fromkeys([*names, *filtered_by(step)])):
+    for batch in table_of(ctx).batches_with_persons(dict.fromkeys([*names, *filter_columns(step)])):
         if step.where:
-            kept = passing(analysis, step, batch)
+            kept = passes_filter(analysis, step, batch)
             yield {name: batch[name][kept] for name in (*names, PERSON) if name in batch}
         else:
             yield batch
 
 
-def filtered_by(step: Step) -> list[str]:
+def filter_columns(step: Step) -> list[str]:
     """Returns the columns of the step's filter."""
     return list(columns_in(parse_expression(step.where))) if step.where else []
 
 
-def passing(analysis: Analysis, step: Step, batch: Batch) -> NDArray[np.bool_]:
+def passes_filter(analysis: Analysis, step: Step, batch: Batch) -> NDArray[np.bool_]:
     """Returns which rows pass the step's filter, or a single True if it has none. Raises Refusal."""
     if not step.where:
         return np.asarray(True)
-    levels = {name: analysis.columns[name].categories for name in filtered_by(step)}
+    levels = {name: analysis.columns[name].categories for name in filter_columns(step)}
     try:
         return np.asarray(evaluate(parse_expression(step.where), batch, levels) == 1)
     except UndefinedValue as error:

@@ -13,7 +13,7 @@ from pydantic import PrivateAttr
 
 from umbel.analytics.describe.questions import DescribedRows
 from umbel.analytics.models import glm_questions, survival_questions
-from umbel.analytics.rows import columns_lacked
+from umbel.analytics.rows import find_uncollected_columns
 from umbel.manifest.expressions.earlier_steps import columns_used
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.sdk.context import Dataset
@@ -41,9 +41,9 @@ class _SkippingSettings(TableSettings):
         return list(self._uneven)
 
 
-def checked_table(path: Path, analysis: Analysis, given: TableSettings) -> Table | list[str]:
+def checked_table(path: Path, analysis: Analysis, site_settings: TableSettings) -> Table | list[str]:
     """Returns the table, or else its faults."""
-    settings = _SkippingSettings.model_validate(given.model_dump(exclude_unset=True))
+    settings = _SkippingSettings.model_validate(site_settings.model_dump(exclude_unset=True))
     columns = analysis.model_dump(mode="json", by_alias=True, exclude_none=True)["columns"]
     faults: list[str] = []
     table = None
@@ -52,7 +52,8 @@ def checked_table(path: Path, analysis: Analysis, given: TableSettings) -> Table
             table = Table.open(path, columns, settings)
         except TableError as error:
             faults += [error.text, *(f"{path}: {text}" for text in error.further)]
-            sources, names = _faulty(analysis, error)
+            sources, names = _find_faulty_columns(analysis, error)
+            # Read again without the faulty columns, or without the identifier. No other fault can be skipped.
             if names & columns.keys():
                 columns = {name: column for name, column in columns.items() if name not in names}
                 settings = settings.model_copy(update={"not_collected": [*(settings.not_collected or ()), *sources]})
@@ -64,32 +65,35 @@ def checked_table(path: Path, analysis: Analysis, given: TableSettings) -> Table
                 break
     faults = [*(f"{path}: {text}" for text in settings.uneven_rows), *faults]
     if table is not None:
-        faults += _step_faults(analysis, table)
+        faults += _try_steps(analysis, table)
         if not faults:
             return table
         table.close()
     return list(dict.fromkeys(faults))
 
 
-def _faulty(analysis: Analysis, error: TableError) -> tuple[set[str], set[str]]:
+def _find_faulty_columns(analysis: Analysis, error: TableError) -> tuple[set[str], set[str]]:
     """Returns the file's columns that the error names, and the job's columns that cannot be had because of it."""
     if error.reason == "NotComputable":
         named = {name for name in analysis.columns if error.detail.startswith(f"{name}: ")}
         return set(), {name for name in analysis.columns if named & {name, *analysis.ancestors(name)}}
     named = {error.detail, *error.detail.split(", ")}
-    found = {name: analysis.sources(name) & named for name in analysis.columns}
-    return set().union(*found.values()), {name for name, sources in found.items() if sources}
+    faulty_sources = {name: analysis.sources(name) & named for name in analysis.columns}
+    return set().union(*faulty_sources.values()), {name for name, sources in faulty_sources.items() if sources}
 
 
-def _step_faults(analysis: Analysis, table: Table) -> Iterator[str]:
+def _try_steps(analysis: Analysis, table: Table) -> Iterator[str]:
     """Yields the first fault of each step. A step that uses an earlier one's result cannot be tried in one silo."""
     cache = {Analysis: analysis, Table: table}
     ctx = QuestionContext(dataset=Dataset("table", table.path), analysis={}, cache=cache)
-    for index, each in enumerate(analysis.steps):
-        if {*columns_used(analysis, index)} - table.columns.keys() or columns_lacked(analysis, index, table.settings):
+    for index, entry in enumerate(analysis.steps):
+        if {*columns_used(analysis, index)} - table.columns.keys() or find_uncollected_columns(
+            analysis, index, table.settings
+        ):
             continue
         try:
-            step = each.settings
+            step = entry.settings
+            # Reading a step's rows raises what the job would raise.
             match step:
                 case Describe():
                     DescribedRows(ctx, index)
@@ -101,4 +105,4 @@ def _step_faults(analysis: Analysis, table: Table) -> Iterator[str]:
                     if step.formula:
                         survival_questions.cox_surveyed(ctx, index)
         except Refusal as refusal:
-            yield f"{table.path}: step {index + 1} ({each.kind}) would fail with {refusal.public}"
+            yield f"{table.path}: step {index + 1} ({entry.kind}) would fail with {refusal.public}"

@@ -6,11 +6,11 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from umbel.analytics.persons import MOST_BITS, Headcount
+from umbel.analytics.persons import MAX_BITS, Headcount
 from umbel.tables.persons import PERSON
 
 
-@pytest.mark.parametrize("width", [1, 7, MOST_BITS])
+@pytest.mark.parametrize("width", [1, 7, MAX_BITS])
 def test_a_person_counts_once_in_each_cell(width):
     random, heads, used = np.random.default_rng(0), Headcount(3, width), []
     for persons, share in ((5, 0), (5, 0.8), (300, 0.8), (40, 0.8), (310, 0.8)):

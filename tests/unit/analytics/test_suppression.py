@@ -8,7 +8,7 @@ from scipy.optimize import linprog
 
 from umbel.analytics.exact.cross_tables import cross_table
 from umbel.analytics.exact.linked_tables import LinkedTables
-from umbel.analytics.suppression import hidden_in_line, merged_bins
+from umbel.analytics.suppression import merge_small_bins, suppress_in_line
 
 LEAST = 11
 
@@ -36,12 +36,12 @@ def test_hides_no_more_than_it_must():
     assert cross_table(np.array([[20, 0], [11, 30]]), LEAST).cells == [[20, 0], [11, 30]]
     table = cross_table(np.array([[3, 20, 90], [15, 30, 80], [70, 60, 50]]), LEAST)
     assert table.cells == [[None, None, 90], [None, None, 80], [70, 60, 50]]
-    assert hidden_in_line(np.array([5, 6, 40]), LEAST).tolist() == [True, True, False]
-    assert hidden_in_line(np.array([1, 1, 0, 40, 30]), LEAST).tolist() == [True, True, False, False, True]
+    assert suppress_in_line(np.array([5, 6, 40]), LEAST).tolist() == [True, True, False]
+    assert suppress_in_line(np.array([1, 1, 0, 40, 30]), LEAST).tolist() == [True, True, False, False, True]
 
 
 def test_small_bins_join_their_neighbours():
-    runs = merged_bins(np.array([0, 2, 9, 30, 0, 12, 0, 3, 0]), LEAST)
+    runs = merge_small_bins(np.array([0, 2, 9, 30, 0, 12, 0, 3, 0]), LEAST)
     assert runs == [range(1, 3), range(3, 4), range(4, 5), range(5, 8)]
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.grid import following, spread
-from umbel.analytics.suppression import Counts, merged_bins, small
+from umbel.analytics.grid import next_grid_point, spread_edges
+from umbel.analytics.suppression import Counts, merge_small_bins, small
 
 FIRST_BINS = 200  # of the first question
 PARTS = 40  # into which a later question splits a bin
@@ -35,19 +35,19 @@ class Distribution:
 
     def first_edges(self, mean: float, deviation: float) -> Iterator[float]:
         reach = max(REACH * deviation, abs(mean) * 10.0 ** (2 - self._digits))
-        yield from self._with_following(spread(mean - reach, mean + reach, FIRST_BINS, self._digits))
+        yield from self._with_following(spread_edges(mean - reach, mean + reach, FIRST_BINS, self._digits))
 
     def finer_edges(self, percents: Sequence[float]) -> Iterator[float]:
         """Splits the bins that hold a percentile, but none with fewer than ``least`` rows."""
         for number in {number for percent in percents for number in self._bins(percent)}:
             low, high = self._edges[number : number + 2]
             if self._is_shared(number) and math.isfinite(high - low) and not self._is_step(number, number + 1):
-                edges = self._with_following(spread(low, high, PARTS, self._digits))
+                edges = self._with_following(spread_edges(low, high, PARTS, self._digits))
                 yield from (edge for edge in edges if low < edge < high)
 
     def _with_following(self, edges: Sequence[float]) -> list[float]:
         """Adds the next grid point after each edge. So narrow a bin finds a value that many rows share at once."""
-        return [point for edge in edges for point in (edge, following(edge, self._digits))]
+        return [point for edge in edges for point in (edge, next_grid_point(edge, self._digits))]
 
     def _bins(self, percent: float) -> tuple[int, int]:
         """Returns the bins of the two values between which the percentile lies."""
@@ -102,7 +102,9 @@ class Distribution:
         return int(np.diff(self._below[np.searchsorted(self._edges, [low, high])])[0])
 
     def _is_step(self, start: int, stop: int) -> bool:
-        return math.isfinite(self._edges[start]) and self._edges[stop] == following(self._edges[start], self._digits)
+        return math.isfinite(self._edges[start]) and self._edges[stop] == next_grid_point(
+            self._edges[start], self._digits
+        )
 
     def _is_shared(self, number: int) -> bool:
         return bool(self._below[number + 1] - self._below[number] >= self._least)
@@ -112,7 +114,7 @@ class Distribution:
         finite = self._edges[np.isfinite(self._edges)]
         low, high = self._edges[[self._bins(5)[0], self._bins(95)[1] + 1]].clip(finite[0], finite[-1])
         margin = (high - low) / 4
-        return spread(low - margin, high + margin, max(1, bins - 2), self._digits)[: bins - 1]
+        return spread_edges(low - margin, high + margin, max(1, bins - 2), self._digits)[: bins - 1]
 
     def histogram(self, edges: Sequence[float], percents: Sequence[float], missing: int | None) -> list[dict[str, Any]]:
         """Returns the bins between ``edges``, all of which must have been passed to `learn`.
@@ -125,7 +127,7 @@ class Distribution:
             edges = [edge for edge in edges if not self._meets_a_rank(edge, percents)]
         bounds = [-math.inf, *edges, math.inf]
         counts = np.diff(self._below[np.searchsorted(self._edges, bounds)])
-        runs = merged_bins(counts, self._least)
+        runs = merge_small_bins(counts, self._least)
         if missing is not None:
             while len(runs) > 1 and counts[runs[-1]].sum() + missing * small(missing, self._least) < 2 * self._least:
                 runs[-2:] = [range(runs[-2].start, runs[-1].stop)]

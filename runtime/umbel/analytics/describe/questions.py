@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.grid import snapped
 from umbel.analytics.persons import PERSONS, ROWS, Headcount
-from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.manifest.thresholds import is_rounded, silo_minimum
@@ -71,7 +71,9 @@ class DescribedRows:
 
     def _read(self, names: Sequence[str]) -> Iterator[tuple[Batch, Floats]]:
         step = self.layout.step
-        for batch in selected(self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by, step.weights])]):
+        for batch in select_batches(
+            self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by, step.weights])]
+        ):
             groups = batch[step.by] if step.by else np.zeros(len(batch[names[0]]))
             if step.weights and (batch[step.weights] < 0).any():
                 raise Refusal("NegativeWeight", f"{step.weights} must not be below 0")
@@ -108,7 +110,7 @@ class DescribedRows:
         if not self.layout.step.correlations:
             raise Refusal("NotApproved", "the step has no correlations")
         names = self.layout.numbers
-        centers = checked(centers, (len(names),))
+        centers = check_array(centers, (len(names),))
         sums = np.zeros((4, len(names), len(names)))
         for _, batch in self:
             deviations = np.stack([batch[name] for name in names]) - centers[:, None]
@@ -160,7 +162,7 @@ class DescribeQuestions:
     def describe_deviations(self, ctx: QuestionContext, *, step: int, centres: Floats) -> dict[str, Any]:
         """Sums of d and d², where d is a value less the center of its column and group."""
         rows = DescribedRows(ctx, step)
-        centres = checked(centres, (len(rows.layout.numbers), rows.layout.groups))
+        centres = check_array(centres, (len(rows.layout.numbers), rows.layout.groups))
         first = np.zeros_like(centres)
         second = np.zeros_like(centres)
         for group, batch in rows:

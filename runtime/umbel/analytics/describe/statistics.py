@@ -11,7 +11,7 @@ import numpy as np
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.questions import MAX_EDGES, AnswerLayout
 from umbel.analytics.rows import Floats
-from umbel.analytics.suppression import hidden_in_line, small
+from umbel.analytics.suppression import small, suppress_in_line
 from umbel.sdk.questions import ProgramContext, Silos
 
 PERCENTS = (5, 25, 50, 75, 95)
@@ -47,7 +47,7 @@ def moments(
     centers = found["sums"] / np.maximum(present, 1)
     sums = silos.sum("describe_deviations", step=index, centres=centers)
     numbers = {}
-    hidden_groups = hidden_in_line(found["sizes"], ctx.min_examples)
+    hidden_groups = suppress_in_line(found["sizes"], ctx.min_examples)
     for column, name in enumerate(layout.numbers):
         rows = present[column]
         shift = sums["first"][column] / np.maximum(present[column], 1)
@@ -61,7 +61,7 @@ def moments(
         deviations = np.sqrt(squares / np.maximum(sizes - 1, 1))
         deviations[deviations <= ROUNDING * abs(means)] = 0
         # The mean of all rows and those of the other groups would give away the mean or the size of a small group.
-        hidden = hidden_in_line(rows, ctx.min_examples, hidden_groups | small(rows, ctx.min_examples))
+        hidden = suppress_in_line(rows, ctx.min_examples, hidden_groups | small(rows, ctx.min_examples))
         visible = np.flatnonzero((rows > 0) & ~hidden) + 1
         shown = [0, *(visible.tolist() if layout.step.by else ())]
         distributions = [Distribution(int(size), ctx.min_examples, layout.analysis.digits) for size in sizes]

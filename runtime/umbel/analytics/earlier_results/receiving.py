@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.models.prediction import prediction
-from umbel.analytics.rows import analysis_of, checked
+from umbel.analytics.rows import analysis_of, check_array
 from umbel.common.files import write_private
 from umbel.manifest.expressions.earlier_steps import all_results
 from umbel.manifest.expressions.grammar import EarlierResult
@@ -48,7 +48,7 @@ class ResultQuestions:
 def _known(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
     if result.function == "predict":
         return prediction(ctx, analysis_of(ctx).named_steps[result.step], value)
-    number = checked(np.array(value, np.float64), ())
+    number = check_array(np.array(value, np.float64), ())
     return KnownResult((), lambda _, rows: np.full(rows, number))
 
 

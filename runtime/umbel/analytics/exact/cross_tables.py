@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 from scipy.sparse.csgraph import dijkstra
 
-from umbel.analytics.suppression import Counts, Mask, hidden_in_line, masked, small
+from umbel.analytics.suppression import Counts, Mask, masked, small, suppress_in_line
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +26,8 @@ def cross_table(counts: Counts, least: int) -> PublishedTable:
     """
     by_row = counts.sum(axis=1)
     by_column = counts.sum(axis=0)
-    rows = hidden_in_line(by_row, least)
-    columns = hidden_in_line(by_column, least)
+    rows = suppress_in_line(by_row, least)
+    columns = suppress_in_line(by_column, least)
     hidden = small(counts, least) | rows[:, None] | columns[None, :]
     hidden &= (by_row > 0)[:, None] & (by_column > 0)[None, :]
     before = -1
@@ -37,7 +37,7 @@ def cross_table(counts: Counts, least: int) -> PublishedTable:
         for lines, masks in ((counts, hidden), (counts.T, hidden.T)):
             for line, mask in zip(lines, masks, strict=True):
                 if small(line[mask].sum(), least):
-                    mask[:] = hidden_in_line(line, least, mask)
+                    mask[:] = suppress_in_line(line, least, mask)
     return PublishedTable(masked(counts, hidden), masked(by_row, rows), masked(by_column, columns))
 
 

@@ -32,7 +32,7 @@ from umbel.analytics.models.curves import (
     product_limit,
 )
 from umbel.analytics.rows import Floats
-from umbel.analytics.suppression import Counts, hidden_in_line, small
+from umbel.analytics.suppression import Counts, small, suppress_in_line
 
 # The running counts that one curve publishes, of censored rows and of events. Each list ends with the total.
 CurveCuts = list[list[int]]
@@ -58,7 +58,7 @@ def curves_of(
     counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int, others: OtherCurves | None = None
 ) -> list[dict[str, Any]]:
     """Returns each group's curve. A group whose size is suppressed has none, because its first point would show it."""
-    hidden = hidden_in_line(counts.sum(axis=(1, 2)), least)
+    hidden = suppress_in_line(counts.sum(axis=(1, 2)), least)
     reserved = grid.moments(others.chosen) if others else []
     inherited = reserved if others and sum(at % grid.stride == 0 for at in reserved) == len(others.chosen) else []
     chosen = [round(time / grid.unit) for time in times] if times else inherited

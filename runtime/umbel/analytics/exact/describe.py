@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.basis import basis
+from umbel.analytics.basis import summarize_basis
 from umbel.analytics.describe.comparison import compared
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.questions import AnswerLayout
@@ -23,7 +23,7 @@ from umbel.analytics.describe.statistics import (
 )
 from umbel.analytics.exact.cross_tables import cross_table
 from umbel.analytics.exact.linked_tables import LinkedTables
-from umbel.analytics.suppression import Counts, Mask, hidden_in_line, masked, small
+from umbel.analytics.suppression import Counts, Mask, masked, small, suppress_in_line
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import ProgramContext, Silos
 
@@ -34,9 +34,9 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     layout = AnswerLayout(analysis, step)
     least = ctx.min_examples
     found = silos.sum("describe_counts", step=index)
-    result = basis(silos, ctx, index, found)
+    result = summarize_basis(silos, ctx, index, found)
     if step.by:
-        sizes = masked(found["sizes"], hidden_in_line(found["sizes"], least))
+        sizes = masked(found["sizes"], suppress_in_line(found["sizes"], least))
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
         result |= {"by": step.by, "groups": groups}
     percents = sorted({*PERCENTS, *step.percentiles})
@@ -71,7 +71,7 @@ def _hide_telling_means(numbers: Numbers, least: int) -> bool:
     if hidden[numbers.shown].any():  # the other groups and all rows must not add up to the hidden ones
         rows = np.array([group.rows for group in numbers.distributions[1:]])
         unpublished = ~np.isin(np.arange(1, len(hidden)), numbers.shown)
-        hidden[1:] = hidden_in_line(rows, least, hidden[1:] | unpublished)
+        hidden[1:] = suppress_in_line(rows, least, hidden[1:] | unpublished)
         numbers.shown = [at for at in numbers.shown if not hidden[at]]
     return bool(hidden[0])
 
@@ -93,7 +93,7 @@ def telling_means(distributions: Sequence[Distribution], mean: float, deviation:
             table = cross_table(np.stack([sharing[1:], (rows - sharing)[1:]]), least)
             hidden |= [None in table.row_totals, *(None in column for column in zip(*table.cells, strict=True))]
         elif hidden[1:].any():
-            hidden[1:] = hidden_in_line((rows - sharing)[1:], least, hidden[1:])
+            hidden[1:] = suppress_in_line((rows - sharing)[1:], least, hidden[1:])
     return np.asarray(hidden | hidden[0])
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.basis import basis
+from umbel.analytics.basis import summarize_basis
 from umbel.analytics.exact.checking import checking
 from umbel.analytics.exact.curves import OtherCurves, curves_of
 from umbel.analytics.exact.outcomes import OutcomeCheck
@@ -37,7 +37,9 @@ CUTS = "cuts"  # in the program's state: where the curves so far cut their rows
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = GlmSpec(analysis, step)
     found = silos.sum("glm_survey", step=index)
-    result = basis(silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept))
+    result = summarize_basis(
+        silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept)
+    )
     check_response(model, found, ctx.min_examples)
     parameters = parameters_of(model.design, found, ctx.min_examples)
     exact = fitted(silos, index, model, found, parameters)
@@ -53,7 +55,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     found = silos.sum("survival_rows", step=index)
-    result = basis(silos, ctx, index, found)
+    result = summarize_basis(silos, ctx, index, found)
     grid, counts = counted(silos, index, step, found, ctx.min_examples)
     result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
     result |= _curves(silos, ctx, analysis, index, counts, grid)
@@ -111,7 +113,7 @@ def _cox(
     found = silos.sum("cox_survey", step=index)
     design = design_of(analysis, step)
     events = int(found["events"])
-    result = basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
+    result = summarize_basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
     check_events(events, ctx.min_examples)
     exact = fitted_cox(silos, index, step, design, parameters_of(design, found, ctx.min_examples))
     with checking(result):

@@ -14,7 +14,7 @@ from umbel.analytics.models.survival_questions import (
     SurvivalQuestions,
     pages_of,
 )
-from umbel.analytics.rows import Batch, Floats, filtered_by, passing, step_of
+from umbel.analytics.rows import Batch, Floats, filter_columns, passes_filter, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -39,7 +39,7 @@ def _approved_times(steps: Sequence[Survival], units: Sequence[float], times: Se
 def _groups_in(analysis: Analysis, step: Survival, batch: Batch) -> Counts:
     """Returns each row's group in the step's curves, or -1 if they do not use the row."""
     group = batch[step.by] if step.by else 0
-    used = ~np.isnan(batch[step.time] + batch[step.event] + group) & passing(analysis, step, batch)
+    used = ~np.isnan(batch[step.time] + batch[step.event] + group) & passes_filter(analysis, step, batch)
     return np.where(used, group, -1).astype(np.int64)
 
 
@@ -68,7 +68,7 @@ class OverlapQuestions(SurvivalQuestions):
             if ("curves", index) not in ctx.cache:
                 ctx.cache["curves", index] = self.survival_rows(ctx, step=index)["silos"]
         takes_part = [ctx.cache["curves", index] for index in steps]
-        names = (name for step in curves for name in (step.time, step.event, step.by, *filtered_by(step)) if name)
+        names = (name for step in curves for name in (step.time, step.event, step.by, *filter_columns(step)) if name)
         for batch in table_of(ctx).batches(dict.fromkeys(names)):
             found = np.where(takes_part, np.column_stack([_groups_in(analysis, step, batch) for step in curves]), -1)
             used = (found >= 0).any(axis=1)

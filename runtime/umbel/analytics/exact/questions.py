@@ -19,7 +19,7 @@ from umbel.analytics.leverage.questions import (
 from umbel.analytics.models import glm_questions
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, filter_columns, passes_filter, step_of
 from umbel.manifest.fields.analysis import Describe, Glm, Survival
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -52,9 +52,9 @@ class _CellMatrix:
         ]
 
     def _indicators(self) -> Iterator[list[Floats]]:
-        names = (name for step, cells in self._steps for name in (*cells.needed, *filtered_by(step)))
+        names = (name for step, cells in self._steps for name in (*cells.needed, *filter_columns(step)))
         for batch in table_of(self._ctx).batches(dict.fromkeys(names)):
-            yield [cells.indicators(batch, passing(self._analysis, step, batch)) for step, cells in self._steps]
+            yield [cells.indicators(batch, passes_filter(self._analysis, step, batch)) for step, cells in self._steps]
 
     def __iter__(self) -> Iterator[Floats]:
         for parts in self._indicators():
@@ -73,7 +73,7 @@ class _SumMatrix:
         self._ctx = ctx
         self._vectors = vectors
         self.width = len(vectors)
-        self._centers = checked(centers, (self.width,))
+        self._centers = check_array(centers, (self.width,))
         subjects = dict.fromkeys((index, column) for index, column, _, _ in vectors)
         self._cells = {(index, column): _CellMatrix(ctx, [index], column) for index, column in subjects}
         self._responses = {}

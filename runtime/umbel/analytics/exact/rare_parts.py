@@ -16,7 +16,7 @@ import numpy as np
 
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survival_questions import design_of
-from umbel.analytics.rows import Batch, Floats, Step, selected, step_of
+from umbel.analytics.rows import Batch, Floats, Step, select_batches, step_of
 from umbel.analytics.suppression import small
 from umbel.manifest.expressions.grammar import ColumnName, Expression, Operation, columns_in, parse_expression, parts_of
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
@@ -102,7 +102,7 @@ class PartQuestions:
         parts = _parts(analysis, column)
         counts = np.zeros((3, sum(map(len, parts.values()))), np.int64)
         rows = 0
-        for batch in selected(ctx, analysis, own, [column, *analysis.ancestors(column)]):
+        for batch in select_batches(ctx, analysis, own, [column, *analysis.ancestors(column)]):
             present = ~np.isnan(batch[column])
             rows += int(present.sum())
             lines = (line for name in parts for line in _values(ctx, analysis, name, batch, len(present)))

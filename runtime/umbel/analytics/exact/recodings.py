@@ -11,7 +11,7 @@ import numpy as np
 
 from umbel.analytics.exact.publications import WeightedSums
 from umbel.analytics.models.design import evaluated
-from umbel.analytics.rows import Batch, Floats, analysis_of, filtered_by, passing
+from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import QuestionContext
@@ -42,9 +42,9 @@ def follows_from(ctx: QuestionContext, part: WeightedSums, other: WeightedSums) 
     triangle = np.zeros((0, 1 + known + wanted))
     rows = 0
     unmatched = False
-    for batch in table_of(ctx).batches({part.column, other.column, *filtered_by(step)}):
+    for batch in table_of(ctx).batches({part.column, other.column, *filter_columns(step)}):
         used = np.zeros(len(batch[part.column]), bool)
-        used |= passing(analysis, step, batch)
+        used |= passes_filter(analysis, step, batch)
         lines = np.column_stack([used, _addends(analysis, other, batch), _addends(analysis, part, batch)])[used]
         present = np.isfinite(lines[:, [1, -1]])
         rows = rows + int(present.any(axis=1).sum())

@@ -15,7 +15,7 @@ from umbel.analytics.leverage import span
 from umbel.analytics.leverage.questions import checked_basis, secret_leverages
 from umbel.analytics.models.glm_questions import GlmSpec, surveyed
 from umbel.analytics.models.survival_questions import cox_surveyed
-from umbel.analytics.rows import Batch, Floats, analysis_of, filtered_by, passing, step_of
+from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter, step_of
 from umbel.analytics.suppression import Mask
 from umbel.analytics.trees.sample import TreeRows
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
@@ -32,7 +32,7 @@ class _PartWeights:
         self._analysis = analysis_of(ctx)
         step = self._analysis.steps[part.step].settings
         self._step = step
-        self.columns = {*part.needed, *filtered_by(step), *filter(None, [part.partner])}
+        self.columns = {*part.needed, *filter_columns(step), *filter(None, [part.partner])}
         if ("published", part.key) not in ctx.cache:
             rows = sum(int(self._covered(batch).sum()) for batch in table_of(ctx).batches(self.columns))
             ctx.cache["published", part.key] = rows >= silo_minimum(ctx)
@@ -67,7 +67,7 @@ class _PartWeights:
         present = np.logical_and.reduce([~np.isnan(batch[name]) for name in self._part.needed])
         if self._part.weight:
             present &= batch[self._part.weight] != 0
-        return np.asarray(present & passing(self._analysis, self._step, batch))
+        return np.asarray(present & passes_filter(self._analysis, self._step, batch))
 
     def next_block(self, batch: Batch) -> Floats:
         """Returns the lines for the next rows of the table."""

@@ -16,7 +16,7 @@ import numpy as np
 
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.rows import Batch, Floats, checked, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, step_of
 from umbel.analytics.suppression import small
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.manifest.formula import parse_formula
@@ -96,7 +96,7 @@ class TermTableQuestions:
     def term_sides(self, ctx: QuestionContext, *, step: int, centers: Floats) -> dict[str, Any]:
         """For each side of each column's center: the rows, and the sums of their deviations and of the squares."""
         columns = _ModelColumns(step_of(ctx, step, Glm, Survival)[0], step)
-        centers = checked(centers, (len(columns.numbers),))
+        centers = check_array(centers, (len(columns.numbers),))
         powers = np.zeros((3, 2, len(columns.numbers)))
         for batch in columns.batches(ctx):
             for at, name in enumerate(columns.numbers):

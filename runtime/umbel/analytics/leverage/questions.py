@@ -12,7 +12,7 @@ from umbel.analytics.leverage import span
 from umbel.analytics.leverage.check import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.rows import Batch, Floats, checked, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, step_of
 from umbel.manifest.fields.analysis import Glm, Survival
 from umbel.manifest.thresholds import rules_on_sum
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -53,7 +53,7 @@ class ModelMatrix:
             within = True
         self.width = len(self._design.parameters) + 2
         self.stratum = int(self._survey["rows"]) if within and view == FITTED else 0
-        self._centers = checked(centers, (self.width,))
+        self._centers = check_array(centers, (self.width,))
         if self.stratum:
             self._centers[:-1] = 1, *(self._survey["total"] / self.stratum)
 
@@ -85,7 +85,7 @@ class ModelMatrix:
 def checked_basis(values: object, width: int) -> Floats:
     """Raises Refusal."""
     lines = len(values) if isinstance(values, np.ndarray) and values.ndim else 0
-    return checked(values, (lines, width))
+    return check_array(values, (lines, width))
 
 
 def secret_leverages(

@@ -12,7 +12,7 @@ from scipy.special import gammaln, xlogy
 
 from umbel.analytics.models.glm_questions import GlmSpec, surveyed
 from umbel.analytics.models.prediction import fitted_model, prediction
-from umbel.analytics.rows import Floats, checked, step_of
+from umbel.analytics.rows import Floats, check_array, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Glm
 from umbel.sdk.questions import QuestionContext, Refusal, Silos, SilosRefused, question
@@ -104,7 +104,7 @@ class FitQuestions:
         model = GlmSpec(*step_of(ctx, step, Glm))
         if not model.step.auc:
             raise Refusal("NotApproved", "the step has no AUC")
-        inner = checked(edges, (min(len(edges), MAX_EDGES),))[1:-1]
+        inner = check_array(edges, (min(len(edges), MAX_EDGES),))[1:-1]
         counts = np.zeros((2, len(inner) + 1), np.int64)
         predicted = prediction(ctx, step, fitted).values
         for batch, rows, _ in model.batches(ctx) if surveyed(ctx, step, model)["silos"] else ():

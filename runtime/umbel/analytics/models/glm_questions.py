@@ -10,8 +10,8 @@ import numpy as np
 from umbel.analytics.models.design import Design, evaluated
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.survey import ModelSums, complete
-from umbel.analytics.persons import by_person
-from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.persons import sum_by_person
+from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
 from umbel.manifest.formula import parse_factor, parse_formula
 from umbel.manifest.thresholds import is_rounded
@@ -36,7 +36,7 @@ class GlmSpec:
         self.columns = [*self.design.columns, *filter(None, further)]
 
     def batches(self, ctx: QuestionContext) -> Iterator[tuple[Batch, int, int]]:
-        return complete(selected(ctx, self.analysis, self.step, self.columns), self.step.weights)
+        return complete(select_batches(ctx, self.analysis, self.step, self.columns), self.step.weights)
 
     def outcomes(self, batch: Batch) -> tuple[Floats, Floats, Floats]:
         """Returns responses, weights and offsets."""
@@ -101,9 +101,9 @@ class GlmQuestions:
             raise Refusal("NotApproved", "only rounded results have clustered errors")
         own = surveyed(ctx, step, model)
         width = len(model.design.parameters) + 1
-        coefficients = checked(coefficients, (width,))
-        centres = checked(centres, (width - 1,))
-        basis = None if basis is None else checked(basis, (width - 1, width - 1))
+        coefficients = check_array(coefficients, (width,))
+        centres = check_array(centres, (width - 1,))
+        basis = None if basis is None else check_array(basis, (width - 1, width - 1))
         adjusted = model.step.adjust_for_silo and own["silos"]
         if adjusted:
             centres = own["total"] / own["rows"]
@@ -127,7 +127,7 @@ class GlmQuestions:
                     yield batch, matrix * (weights * residual)
 
         robust = model.step.robust or clustered
-        parts = by_person(ctx, scores_of_rows()) if clustered else (part for _, part in scores_of_rows())
+        parts = sum_by_person(ctx, scores_of_rows()) if clustered else (part for _, part in scores_of_rows())
         scores = sum(map(_gram, parts), np.zeros((width, width)))
         weight = information[0, 0]
         if adjusted and weight > 0:  # eliminates the intercept, whose line and column become 0

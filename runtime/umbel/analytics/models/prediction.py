@@ -11,7 +11,7 @@ from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.glm_questions import GlmSpec, own_intercept, surveyed
 from umbel.analytics.models.newton import INTERCEPT
-from umbel.analytics.rows import Batch, Floats, checked, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
 from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal
@@ -39,7 +39,7 @@ def prediction(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> K
     """Returns the expected response. It is missing where the model does not apply: for a missing predictor, a level
     that the model has not seen, a logarithm that does not exist, or a silo without an intercept."""
     model = GlmSpec(*step_of(ctx, index, Glm))
-    coefficients = checked(np.array(fitted["coefficients"], np.float64), (len(model.design.names) + 1,))
+    coefficients = check_array(np.array(fitted["coefficients"], np.float64), (len(model.design.names) + 1,))
     intercept = coefficients[0]
     slopes = coefficients[1:]
     centers = np.zeros(len(coefficients) - 1)

@@ -12,7 +12,7 @@ from umbel.analytics.models import efron
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.persons import PERSONS, Headcount
-from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.manifest.thresholds import is_rounded, silo_minimum
@@ -36,7 +36,7 @@ def batches_of(
     ctx: QuestionContext, analysis: Analysis, step: Survival, further: Sequence[str], weights: str | None = None
 ) -> Iterator[tuple[Batch, int, int]]:
     names = [step.time, step.event, *further, *filter(None, [weights])]
-    for batch, rows, dropped in complete(selected(ctx, analysis, step, names), weights):
+    for batch, rows, dropped in complete(select_batches(ctx, analysis, step, names), weights):
         if weights and (batch[weights] < 0).any():
             raise Refusal("NegativeWeight", f"{weights} must not be below 0")
         if (batch[step.time] < 0).any():
@@ -172,11 +172,11 @@ class SurvivalQuestions:
             )
         width = len(design_of(analysis, own).parameters)
         robust = own.has_robust_errors or clustered
-        coefficients = checked(coefficients, (width,))
+        coefficients = check_array(coefficients, (width,))
         if not cox_surveyed(ctx, step)["events"]:
             return efron.constant(width, 0.0, robust=robust, trend=trend)
         times, events, weights, persons, matrix = cox_rows(ctx, step)
-        matrix = matrix if basis is None else checked(basis, (width, width)) @ matrix
+        matrix = matrix if basis is None else check_array(basis, (width, width)) @ matrix
         clusters = persons if clustered else None
         return efron.derivatives(
             times, events, weights, matrix, coefficients, robust=robust, persons=clusters, trend=trend

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.basis import check_enough, why_absent
+from umbel.analytics.basis import ask_why_absent, check_enough
 from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.numbers import COUNT_STEP, rounded_counts, to_five
 from umbel.manifest.thresholds import silo_minimum
@@ -21,12 +21,12 @@ DROPPED = 1
 def rounded_basis(
     silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any], needed: int = 0
 ) -> dict[str, Any]:
-    """Is `umbel.analytics.basis.basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
+    """Is `umbel.analytics.basis.summarize_basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
     used = found["used"]
     count = int(found["silos"])
     least = ctx.min_examples
     unit = "persons" if found["personSilos"] else "rows" if count else "rows or persons"
-    lacking, everyone = why_absent(silos, ctx, index, count)
+    lacking, everyone = ask_why_absent(silos, ctx, index, count)
     check_enough(ctx, count, int(used[PERSONS, KEPT]), needed, lacking, unit)
     result: dict[str, Any] = {"silos": count, "rows": max(COUNT_STEP, int(to_five(used[ROWS, KEPT])))}
     result["dropped"] = rounded_counts(used[:, DROPPED], least)

@@ -11,9 +11,9 @@ import numpy as np
 
 from umbel.analytics.describe.questions import MAX_EDGES, AnswerLayout, DescribedRows
 from umbel.analytics.grid import snapped
-from umbel.analytics.persons import PERSONS, Headcount, by_person
+from umbel.analytics.persons import PERSONS, Headcount, sum_by_person
 from umbel.analytics.rounded.questions import check_rounded, used_rows
-from umbel.analytics.rows import Batch, Floats, checked
+from umbel.analytics.rows import Batch, Floats, check_array
 from umbel.analytics.suppression import Counts
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -43,13 +43,13 @@ class RoundedDescribeQuestions:
         check_rounded(ctx)
         rows = DescribedRows(ctx, step)
         shape = (len(rows.layout.numbers), rows.layout.groups + 1)
-        centers = checked(centers, shape)
-        scales = checked(scales, shape)
+        centers = check_array(centers, shape)
+        scales = check_array(scales, shape)
         squares = np.zeros(shape)
         fourth_powers = np.zeros(shape)
         for column, name in enumerate(rows.layout.numbers):
             of_rows = _standardized(rows, name, centers[column], scales[column])
-            for of_persons in by_person(ctx, of_rows):
+            for of_persons in sum_by_person(ctx, of_rows):
                 squared = np.square(of_persons)
                 squares[column] += squared.sum(axis=1)
                 fourth_powers[column] += np.square(squared).sum(axis=1)

@@ -12,8 +12,8 @@ from umbel.analytics.leverage.questions import ModelMatrix, checked_basis
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import is_complete
-from umbel.analytics.persons import Headcount, by_person
-from umbel.analytics.rows import Batch, Floats, Step, checked, selected, step_of
+from umbel.analytics.persons import Headcount, sum_by_person
+from umbel.analytics.rows import Batch, Floats, Step, check_array, select_batches, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.manifest.thresholds import is_rounded, silo_minimum
@@ -40,7 +40,7 @@ def _kept_and_dropped(
     ctx: QuestionContext, analysis: Analysis, step: Step, names: Sequence[str | None], weights: str | None
 ) -> Counts:
     heads = Headcount(2)
-    for batch in selected(ctx, analysis, step, filter(None, [*names, weights])):
+    for batch in select_batches(ctx, analysis, step, filter(None, [*names, weights])):
         heads.add(batch, ~is_complete(batch, weights))
     return heads.counts
 
@@ -79,7 +79,7 @@ class RoundedQuestions:
             rows_of = survival_questions.cox_batches(ctx, analysis, own)
             batches = ((batch, rows, batch[own.event]) for batch, rows, _ in rows_of)
         width = len(design.parameters)
-        means, scales = (checked(given, (width,))[:, None] for given in (means, scales))
+        means, scales = (check_array(given, (width,))[:, None] for given in (means, scales))
         total = Headcount(3)
         nonzero = Headcount(3, width + 1)
         sides = Headcount(3, width + 1, 2)
@@ -113,7 +113,7 @@ class RoundedQuestions:
             return {"lone": 0}
         leverages = ((batch, np.square(basis @ block).sum(axis=0, keepdims=True)) for batch, block in matrix.blocks())
         # The sum of a person's leverages bounds every direction's, and all sums add up to the number of directions.
-        suspects = [at for sums in by_person(ctx, leverages) for at in np.flatnonzero(sums[0] >= span.NEAR_ONE)]
+        suspects = [at for sums in sum_by_person(ctx, leverages) for at in np.flatnonzero(sums[0] >= span.NEAR_ONE)]
         products = np.zeros((len(suspects), len(basis), len(basis)))
         for batch, block in matrix.blocks() if suspects else ():
             for total, person in zip(products, suspects, strict=True):
@@ -171,5 +171,7 @@ class RoundedQuestions:
                     np.add.at(total, tuple(axis.astype(np.intp) for axis in cell), values)
                 yield batch, weights * (np.arange(groups)[:, None] == group)
 
-        squares = sum((np.square(part).sum(axis=1) for part in by_person(ctx, weights_by_group())), np.zeros(groups))
+        squares = sum(
+            (np.square(part).sum(axis=1) for part in sum_by_person(ctx, weights_by_group())), np.zeros(groups)
+        )
         return {"weights": sums, "rowSquares": row_squares, "squares": squares}

@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.describe.questions import AnswerLayout, DescribedRows
-from umbel.analytics.persons import by_person
+from umbel.analytics.persons import sum_by_person
 from umbel.analytics.rounded.numbers import is_dominated, mean_step, nearest
 from umbel.analytics.rounded.questions import check_rounded
-from umbel.analytics.rows import Batch, Floats, checked
+from umbel.analytics.rows import Batch, Floats, check_array
 from umbel.sdk.questions import QuestionContext, Refusal, Silos, question
 
 SUMS = 6  # of w, w², wd and wd² by row, and of (wd)² and (wd)⁴ by person
@@ -41,7 +41,7 @@ class WeightQuestions:
             raise Refusal("NotApproved", "the step has no weights")
         names = rows.layout.analysis.described(rows.layout.step)
         return {
-            f"sums{number}": _sums(ctx, rows, name, checked(center, _shape(rows.layout, name)), scale, unit)
+            f"sums{number}": _sums(ctx, rows, name, check_array(center, _shape(rows.layout, name)), scale, unit)
             for number, (name, center, scale) in enumerate(zip(names, centers, scales, strict=True))
         }
 
@@ -62,7 +62,7 @@ def _sums(ctx: QuestionContext, rows: DescribedRows, name: str, centers: Floats,
             yield batch, weights * deviations
 
     for line in range(len(centers)):
-        for squares in map(np.square, by_person(ctx, weighted_deviations(line))):
+        for squares in map(np.square, sum_by_person(ctx, weighted_deviations(line))):
             sums[4:, line] += squares.sum(axis=1), np.square(squares).sum(axis=1)
     return sums
 

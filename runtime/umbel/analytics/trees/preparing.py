@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.basis import basis
+from umbel.analytics.basis import summarize_basis
 from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, parts_of
 from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Feature
@@ -39,7 +39,7 @@ def prepare(
         first, second, *others = census["classes"]
         chance = float(np.float32(second / max(first + second, 1)))
         setup = BoostingSetup(features, 0.0 if others else math.log(chance / (1 - chance)))
-    return setup, basis(silos, ctx, index, census) | {
+    return setup, summarize_basis(silos, ctx, index, census) | {
         "heldOutRows": census["rows"] - census["training"],
         "unusedFeatures": [name for name in names if name not in used],
     }

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.analytics.rows import selected
+from umbel.analytics.rows import select_batches
 from umbel.manifest.fields.analysis import Analysis, Trees
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import QuestionContext
@@ -58,7 +58,7 @@ class TreeRows:
 
     def _with_target(self, names: Sequence[str]) -> Iterator[tuple[Batch, int]]:
         wanted = list(dict.fromkeys([*names, self.step.target]))
-        for batch in selected(self._ctx, self._analysis, self.step, wanted):
+        for batch in select_batches(self._ctx, self._analysis, self.step, wanted):
             known = ~np.isnan(batch[self.step.target])
             without = len(known) - np.count_nonzero(known)
             yield {name: batch[name][known] if without else batch[name] for name in wanted}, int(without)
