@@ -19,25 +19,35 @@ from umbel.analytics.rows import Floats
 Summary = Mapping[str, Any]
 
 
-def compared(column: Mapping[str, Any], *, tests: bool) -> dict[str, Any]:
+def compare_groups(column: Mapping[str, Any], *, tests: bool) -> dict[str, Any]:
     """Returns ``smd``, the largest absolute standardized difference of two groups, and on request a ``test``."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     differences = [math.inf]
     test = None
-    if len(groups) > 1 and all(None not in group.get("counts", [None]) for group in groups):
+    if len(groups) > 1 and all(map(_has_all_counts, groups)):
         counts = np.array([group["counts"] for group in groups], np.float64)
+        # Leave out the groups and levels that have no rows.
         counts = counts[counts.any(axis=1)][:, counts.any(axis=0)]
         shares = counts / counts.sum(axis=1, keepdims=True)
-        differences = [_between_shares(*pair) for pair in itertools.combinations(shares, 2)]
+        differences = [_smd_of_shares(*pair) for pair in itertools.combinations(shares, 2)]
         test = _chi_squared(counts) if min(counts.shape) > 1 else None
-    elif len(groups) > 1 and all(math.isfinite(group.get("std", math.nan)) for group in groups):
-        differences = [between_means(*pair) for pair in itertools.combinations(groups, 2)]
-        test = welch(groups) if all(group["count"] for group in groups) else None
+    elif len(groups) > 1 and all(map(_has_deviation, groups)):
+        differences = [smd_of_means(*pair) for pair in itertools.combinations(groups, 2)]
+        test = welch_test(groups) if all(group["count"] for group in groups) else None
     largest = max(differences, default=math.inf)
     return {"smd": largest if largest < math.inf else None} | ({"test": test} if tests else {})
 
 
-def between_means(first: Summary, second: Summary) -> float:
+def _has_all_counts(group: Summary) -> bool:
+    """Whether the column is categorical, and none of the group's counts is suppressed."""
+    return "counts" in group and None not in group["counts"]
+
+
+def _has_deviation(group: Summary) -> bool:
+    return "std" in group and math.isfinite(group["std"])
+
+
+def smd_of_means(first: Summary, second: Summary) -> float:
     gap = abs(first["mean"] - second["mean"])
     deviation = math.hypot(first["std"], second["std"]) / math.sqrt(2)
     if not deviation:
@@ -45,10 +55,11 @@ def between_means(first: Summary, second: Summary) -> float:
     return float(gap / deviation)
 
 
-def _between_shares(first: Floats, second: Floats) -> float:
+def _smd_of_shares(first: Floats, second: Floats) -> float:
     """Returns the Mahalanobis distance of Yang and Dalton (2012). It is infinite if the groups share no level."""
     if not first @ second:
         return math.inf
+    # The shares add up to 1, so their covariance has an inverse only without one of the levels.
     used = np.flatnonzero(first + second)[1:]
     first = first[used]
     second = second[used]
@@ -64,19 +75,22 @@ def _chi_squared(counts: Floats) -> dict[str, Any]:
     return test | {"p": chdtrc(freedom, statistic), "leastExpected": expected.min()}
 
 
-def welch(groups: Sequence[Summary]) -> dict[str, Any] | None:
+def welch_test(groups: Sequence[Summary]) -> dict[str, Any] | None:
     """Returns Welch's t test of the second group against the first, or his ANOVA for more groups."""
     rows, means, deviations = (np.array([group[key] for group in groups]) for key in ("count", "mean", "std"))
     variances = deviations**2 / rows
     count = len(groups)
     if count == 2 and variances.any():
         t = (means[1] - means[0]) / math.sqrt(variances.sum())
+        # Welch and Satterthwaite's degrees of freedom.
         freedom = 1 / ((variances / variances.sum()) ** 2 / (rows - 1)).sum()
         return {"method": "WelchT", "statistic": t, "degreesOfFreedom": freedom, "p": fdtrc(1, freedom, t**2)}
     if not variances.all():
         return None
+    # Each mean counts by its precision. With k groups, Welch's Λ is Σ (1 - share)² / (n - 1) / (k² - 1).
     shares = 1 / variances / (1 / variances).sum()
-    spread = ((1 - shares) ** 2 / (rows - 1)).sum() / (count**2 - 1)
-    statistic = ((means - shares @ means) ** 2 / variances).sum() / (count - 1) / (1 + 2 * (count - 2) * spread)
+    correction = ((1 - shares) ** 2 / (rows - 1)).sum() / (count**2 - 1)
+    statistic = ((means - shares @ means) ** 2 / variances).sum() / (count - 1) / (1 + 2 * (count - 2) * correction)
+    error_freedom = 1 / (3 * correction)
     test = {"method": "WelchAnova", "statistic": statistic, "degreesOfFreedom": count - 1}
-    return test | {"errorDegreesOfFreedom": 1 / (3 * spread), "p": fdtrc(count - 1, 1 / (3 * spread), statistic)}
+    return test | {"errorDegreesOfFreedom": error_freedom, "p": fdtrc(count - 1, error_freedom, statistic)}

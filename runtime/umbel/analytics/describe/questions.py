@@ -64,12 +64,13 @@ class DescribedRows:
         self._ctx = ctx
         self.layout = AnswerLayout(*step_of(ctx, index, Describe))
         if ("describe", index) not in ctx.cache:
-            ctx.cache["describe", index] = self._counted()
+            ctx.cache["describe", index] = self._count_rows()
         self.heads, self.present = ctx.cache["describe", index]
         self.rows, self.dropped = map(int, self.heads[ROWS])
         self.enough = self.present >= silo_minimum(ctx)
 
     def _read(self, names: Sequence[str]) -> Iterator[tuple[Batch, Floats]]:
+        """Yields batches with each row's group, which is NaN if the row has no group or no weight above 0."""
         step = self.layout.step
         for batch in select_batches(
             self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by, step.weights])]
@@ -79,13 +80,13 @@ class DescribedRows:
                 raise Refusal("NegativeWeight", f"{step.weights} must not be below 0")
             yield batch, np.where(batch[step.weights] > 0, groups, np.nan) if step.weights else groups
 
-    def _counted(self) -> tuple[Counts, Counts]:
+    def _count_rows(self) -> tuple[Counts, Counts]:
         heads = Headcount(2)
         present = Headcount(len(self.layout.columns))
         for batch, group in self._read(self.layout.columns):
             heads.add(batch, np.isnan(group))
-            for at, name in enumerate(self.layout.columns):
-                present.add(batch, at, where=~np.isnan(group + batch[name]))
+            for position, name in enumerate(self.layout.columns):
+                present.add(batch, position, where=~np.isnan(group + batch[name]))
         counts = heads.counts
         takes_part = counts[PERSONS, 0] >= silo_minimum(self._ctx)
         return counts * takes_part, present.counts[PERSONS] * takes_part
@@ -116,6 +117,7 @@ class DescribedRows:
             deviations = np.stack([batch[name] for name in names]) - centers[:, None]
             known = (~np.isnan(deviations)).astype(np.float64)
             deviations[known == 0] = 0
+            # Over the rows that have both columns: their number, Σd and Σd² of the first, and the sum of products.
             sums += [known @ known.T, deviations @ known.T, deviations**2 @ known.T, deviations @ deviations.T]
         enough = (sums[0] if persons is None else persons) >= silo_minimum(self._ctx)
         pairs, first, second, products = sums * enough
@@ -177,16 +179,17 @@ class DescribeQuestions:
         """For each column and group, how many values lie below each of the column's edges."""
         rows = DescribedRows(ctx, step)
         layout = rows.layout
-        if len(edges) != len(layout.numbers) or any(len(own) > MAX_EDGES for own in edges):
+        if len(edges) != len(layout.numbers) or any(len(of_column) > MAX_EDGES for of_column in edges):
             raise Refusal("InvalidPayload", f"give each column of numbers at most {MAX_EDGES} edges")
-        if any(snapped(edge, layout.analysis.digits) != edge for own in edges for edge in own):
+        # Finer edges than the approved digits would let the hub search for one row's exact value.
+        if any(snapped(edge, layout.analysis.digits) != edge for of_column in edges for edge in of_column):
             raise Refusal("OffGrid", f"an edge has more than {layout.analysis.digits} significant digits")
-        arrays = [np.array(own, np.float64) for own in edges]
-        below = [np.zeros((layout.groups, len(own)), np.int64) for own in edges]
+        arrays = [np.array(of_column, np.float64) for of_column in edges]
+        below = [np.zeros((layout.groups, len(of_column)), np.int64) for of_column in edges]
         for group, batch in rows:
-            for name, own, count in zip(layout.numbers, arrays, below, strict=True):
-                if len(own):
-                    count[group] += np.searchsorted(np.sort(batch[name]), own)  # NaN is sorted last
+            for name, column_edges, count in zip(layout.numbers, arrays, below, strict=True):
+                if len(column_edges):
+                    count[group] += np.searchsorted(np.sort(batch[name]), column_edges)  # NaN is sorted last
         return {f"below{number}": count for number, count in enumerate(below)}
 
     @question

@@ -11,7 +11,7 @@ import numpy as np
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.questions import MAX_EDGES, AnswerLayout
 from umbel.analytics.rows import Floats
-from umbel.analytics.suppression import small, suppress_in_line
+from umbel.analytics.suppression import Counts, small, suppress_in_line
 from umbel.sdk.questions import ProgramContext, Silos
 
 PERCENTS = (5, 25, 50, 75, 95)
@@ -34,30 +34,24 @@ class Numbers:
     edges: Sequence[float] = ()
 
 
-def moments(
-    silos: Silos, ctx: ProgramContext, layout: AnswerLayout, index: int, found: Mapping[str, Any]
+def compute_moments(
+    silos: Silos, ctx: ProgramContext, layout: AnswerLayout, index: int, counts: Mapping[str, Any]
 ) -> dict[str, Numbers]:
-    """Returns the means and standard deviations of the numeric columns.
+    """Returns the means and standard deviations of the numeric columns. ``counts``: the sum of `describe_counts`.
 
     The squared deviations are asked for in a second question, because subtracting the squared mean from a sum of
     squares would lose the digits of a small variance.
     """
-    places = [layout.columns.index(name) for name in layout.numbers]
-    present = np.stack([found[f"counts{place}"][0] for place in places])
-    centers = found["sums"] / np.maximum(present, 1)
+    positions = [layout.columns.index(name) for name in layout.numbers]
+    present = np.stack([counts[f"counts{position}"][0] for position in positions])  # by column and group
+    centers = counts["sums"] / np.maximum(present, 1)
     sums = silos.sum("describe_deviations", step=index, centres=centers)
     numbers = {}
-    hidden_groups = suppress_in_line(found["sizes"], ctx.min_examples)
+    hidden_groups = suppress_in_line(counts["sizes"], ctx.min_examples)
     for column, name in enumerate(layout.numbers):
         rows = present[column]
-        shift = sums["first"][column] / np.maximum(present[column], 1)
-        squares = np.maximum(sums["second"][column] - rows * shift**2, 0)
-        origin = centers[column, rows.argmax()]
-        offsets = centers[column] - origin + shift
-        offset = rows @ offsets / max(rows.sum(), 1)
-        means = np.array([origin + offset, *(centers[column] + shift)])
-        squares = np.array([squares.sum() + rows @ (offsets - offset) ** 2, *squares])
         sizes = np.array([rows.sum(), *rows])
+        means, squares = _pool_groups(rows, centers[column], sums["first"][column], sums["second"][column])
         deviations = np.sqrt(squares / np.maximum(sizes - 1, 1))
         deviations[deviations <= ROUNDING * abs(means)] = 0
         # The mean of all rows and those of the other groups would give away the mean or the size of a small group.
@@ -65,61 +59,81 @@ def moments(
         visible = np.flatnonzero((rows > 0) & ~hidden) + 1
         shown = [0, *(visible.tolist() if layout.step.by else ())]
         distributions = [Distribution(int(size), ctx.min_examples, layout.analysis.digits) for size in sizes]
-        enough = found["contributing"][places[column]] >= ctx.min_cohort and rows.sum() >= ctx.min_examples
+        enough = counts["contributing"][positions[column]] >= ctx.min_cohort and rows.sum() >= ctx.min_examples
         numbers[name] = Numbers(means, deviations, distributions, shown if enough else [])
     return numbers
+
+
+def _pool_groups(rows: Counts, centers: Floats, first: Floats, second: Floats) -> tuple[Floats, Floats]:
+    """Returns the means and the sums of squares around them: for all rows, and then for each group.
+
+    ``first`` and ``second`` are each group's sums of d and d², where d is a value less the group's center.
+    """
+    # A center misses its group's mean only by the error of floating point, which this shift corrects.
+    shift = first / np.maximum(rows, 1)
+    within = np.maximum(second - rows * shift**2, 0)
+    # Measured from the largest group's center, the groups' means keep the digits in which they differ.
+    origin = centers[rows.argmax()]
+    offsets = centers - origin + shift
+    mean_offset = rows @ offsets / max(rows.sum(), 1)
+    between = rows @ (offsets - mean_offset) ** 2
+    return np.array([origin + mean_offset, *(centers + shift)]), np.array([within.sum() + between, *within])
 
 
 def find_distributions(
     silos: Silos, layout: AnswerLayout, index: int, numbers: list[Numbers], percents: list[float]
 ) -> None:
-    def ask(wanted: Sequence[Sequence[float]]) -> bool:
-        edges = [sorted({float(edge) for edge in own}) for own in wanted]
-        for start in range(0, max(map(len, edges), default=0), MAX_EDGES):
-            part = [own[start : start + MAX_EDGES] for own in edges]
-            found = silos.sum("describe_bins", step=index, edges=part)
-            for number, column in enumerate(numbers):
-                below = found[f"below{number}"]
-                for distribution, counts in zip(column.distributions, [below.sum(axis=0), *below], strict=True):
-                    distribution.learn(part[number], counts)
-        return any(edges)
+    """Fills each column's distributions: on a coarse grid, then around its percentiles, then at a histogram's edges."""
 
-    ask(
-        [
-            [
-                e
-                for at in column.shown
-                for e in column.distributions[at].first_edges(column.means[at], column.deviations[at])
-            ]
-            for column in numbers
-        ]
-    )
+    def count_below(wanted: Sequence[Sequence[float]]) -> None:
+        edges = [sorted(set(map(float, of_column))) for of_column in wanted]
+        for start in range(0, max(map(len, edges), default=0), MAX_EDGES):
+            page = [of_column[start : start + MAX_EDGES] for of_column in edges]
+            sums = silos.sum("describe_bins", step=index, edges=page)
+            for number, column in enumerate(numbers):
+                below = sums[f"below{number}"]
+                for distribution, counts in zip(column.distributions, [below.sum(axis=0), *below], strict=True):
+                    distribution.learn(page[number], counts)
+
+    count_below([_first_edges(column) for column in numbers])
     for _ in range(REFINEMENTS):
-        if not ask(
-            [
-                [edge for at in column.shown for edge in column.distributions[at].finer_edges(percents)]
-                for column in numbers
-            ]
-        ):
+        finer = [_finer_edges(column, percents) for column in numbers]
+        if not any(finer):
             break
+        count_below(finer)
     for column in numbers:
         column.edges = column.distributions[0].histogram_edges(layout.step.bins) if column.shown else ()
-    ask([column.edges for column in numbers])
+    count_below([column.edges for column in numbers])
 
 
-def empty_crosstab(layout: AnswerLayout, number: int, found: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
+def _first_edges(column: Numbers) -> list[float]:
+    edges: list[float] = []
+    for entry in column.shown:
+        edges += column.distributions[entry].first_edges(column.means[entry], column.deviations[entry])
+    return edges
+
+
+def _finer_edges(column: Numbers, percents: Sequence[float]) -> list[float]:
+    return [edge for entry in column.shown for edge in column.distributions[entry].finer_edges(percents)]
+
+
+def empty_crosstab(layout: AnswerLayout, number: int, counts: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     """Returns a cross table without its counts, and the number of silos that have both of its columns."""
     crosstab = layout.step.crosstabs[number]
-    silos = min(int(found["contributing"][layout.columns.index(name)]) for name in (crosstab.rows, crosstab.columns))
+    silos = min(int(counts["contributing"][layout.columns.index(name)]) for name in (crosstab.rows, crosstab.columns))
     levels = {"rowLevels": layout.levels(crosstab.rows), "columnLevels": layout.levels(crosstab.columns)}
     return {"rows": crosstab.rows, "columns": crosstab.columns, **levels, "counts": None}, silos
 
 
-def correlations(sums: Mapping[str, Any], cohort: int, least: int) -> Floats:
+def compute_correlations(sums: Mapping[str, Any], min_cohort: int, min_count: int) -> Floats:
+    """Returns Pearson's r for each pair of columns, or NaN if a column is constant, or too few silos or rows have both.
+
+    Entry (i, j) of ``first`` and ``second`` sums column i and its square over the rows that also have column j.
+    """
     rows = np.maximum(sums["rows"], 1)
     first = sums["first"]
     squares = sums["second"] - first**2 / rows
     varies = squares > 1e-12 * sums["second"]
-    known = varies & varies.T & (sums["silos"] >= cohort) & (rows >= least)
-    values = (sums["products"] - first * first.T / rows) / np.sqrt(np.where(known, squares * squares.T, 1))
-    return np.where(known, values.clip(-1, 1), np.nan)
+    is_shown = varies & varies.T & (sums["silos"] >= min_cohort) & (rows >= min_count)
+    values = (sums["products"] - first * first.T / rows) / np.sqrt(np.where(is_shown, squares * squares.T, 1))
+    return np.where(is_shown, values.clip(-1, 1), np.nan)

@@ -19,7 +19,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.describe.comparison import compared
+from umbel.analytics.describe.comparison import compare_groups
 from umbel.analytics.exact.cells import StepCells, fits_cell_means
 from umbel.analytics.exact.curves import shows_events
 from umbel.analytics.leverage import span
@@ -96,7 +96,7 @@ def check_deviations(silos: Silos, analysis: Analysis, results: Sequence[dict[st
             for summary in (column["all"], *column.get("groups", ())):
                 for statistic in summary.keys() - {"count", "missing"}:
                     del summary[statistic]
-            column |= compared(column, tests=bool(step.tests)) if step.by else {}
+            column |= compare_groups(column, tests=bool(step.tests)) if step.by else {}
             results[last].setdefault("withheld", []).append({"part": "statistics", "columns": [name]})
 
 

@@ -10,16 +10,16 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import summarize_basis
-from umbel.analytics.describe.comparison import compared
+from umbel.analytics.describe.comparison import compare_groups
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.questions import AnswerLayout
 from umbel.analytics.describe.statistics import (
     PERCENTS,
     Numbers,
-    correlations,
+    compute_correlations,
+    compute_moments,
     empty_crosstab,
     find_distributions,
-    moments,
 )
 from umbel.analytics.exact.cross_tables import cross_table
 from umbel.analytics.exact.linked_tables import LinkedTables
@@ -40,7 +40,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
         result |= {"by": step.by, "groups": groups}
     percents = sorted({*PERCENTS, *step.percentiles})
-    numbers = moments(silos, ctx, layout, index, found) if layout.numbers else {}
+    numbers = compute_moments(silos, ctx, layout, index, found) if layout.numbers else {}
     find_distributions(silos, layout, index, list(numbers.values()), percents)
     telling = [_hide_telling_means(column, least) for column in numbers.values()]
     is_whole = not found["dropped"] and found["silos"] == len(silos)  # `by` has cost no row
@@ -51,13 +51,13 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         _column(ctx, layout, tables, name, found, numbers.get(name), percents) for name in analysis.described(step)
     ]
     for column in result["columns"] if step.by else ():
-        column |= compared(column, tests=bool(step.tests))
+        column |= compare_groups(column, tests=bool(step.tests))
     result["crosstabs"] = [_crosstab(ctx, layout, tables, number, found) for number in range(len(step.crosstabs))]
     ctx.state[TABLES] = earlier | {population: tables.saved}
     if step.correlations:
         centers = np.array([column.means[0] for column in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centers)
-        values = correlations(products, ctx.min_cohort, ctx.min_examples)
+        values = compute_correlations(products, ctx.min_cohort, ctx.min_examples)
         # These correlations would give the other columns of the few rows.
         values[telling] = np.nan
         values[:, telling] = np.nan

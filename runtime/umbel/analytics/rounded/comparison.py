@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 from scipy.special import chdtrc
 
-from umbel.analytics.describe.comparison import Summary, between_means, welch
+from umbel.analytics.describe.comparison import Summary, smd_of_means, welch_test
 from umbel.analytics.rounded.numbers import COUNT_SLACK, COUNT_VARIANCE, rounding_variance
 from umbel.analytics.rows import Floats
 
@@ -34,7 +34,7 @@ def compared(column: Mapping[str, Any], most_hidden: float, *, tests: bool) -> d
         test = _chi_squared(groups) if tests else None
     elif all("mean" in group for group in groups):
         differences = [_smd_of_means(*pair) for pair in itertools.combinations(groups, 2)]
-        test = welch([_with_rounding_variance(group) for group in groups]) if tests else None
+        test = welch_test([_with_rounding_variance(group) for group in groups]) if tests else None
     else:
         return result
     largest = np.max(differences, axis=0)
@@ -54,7 +54,7 @@ def _smd_of_means(first: Summary, second: Summary) -> list[float]:
     def moved_apart(steps: float) -> float:
         below = {"mean": lower["mean"] - steps * lower["step"], "std": max(0, lower["std"] - steps * lower["step"])}
         above = {"mean": upper["mean"] + steps * upper["step"], "std": max(0, upper["std"] - steps * upper["step"])}
-        return between_means(below, above) if below["mean"] < above["mean"] else 0.0
+        return smd_of_means(below, above) if below["mean"] < above["mean"] else 0.0
 
     return [moved_apart(0), moved_apart(-0.5), moved_apart(0.5)]
 

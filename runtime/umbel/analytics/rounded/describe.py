@@ -14,10 +14,10 @@ from umbel.analytics.describe.questions import AnswerLayout
 from umbel.analytics.describe.statistics import (
     PERCENTS,
     Numbers,
-    correlations,
+    compute_correlations,
+    compute_moments,
     empty_crosstab,
     find_distributions,
-    moments,
 )
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.persons import PERSONS, ROWS
@@ -52,7 +52,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         sizes = rounded_counts(heads["counts0"][:, -1, :-1], least)
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
         result |= {"by": step.by, "groups": groups}
-    numbers = moments(silos, ctx, layout, index, found) if layout.numbers else {}
+    numbers = compute_moments(silos, ctx, layout, index, found) if layout.numbers else {}
     statistics = _statistics(silos, least, layout, index, numbers, heads) if numbers else {}
     result["columns"] = [
         _column(ctx, layout, name, found, heads, statistics.get(name, {})) for name in analysis.described(step)
@@ -116,7 +116,7 @@ def _crosstab(
 
 def _correlations(ctx: ProgramContext, sums: Mapping[str, Any], hidden: list[bool]) -> tuple[Floats, float]:
     """Returns the rounded matrix, and how far an entry can have moved."""
-    values = correlations(sums, ctx.min_cohort, ctx.min_examples)
+    values = compute_correlations(sums, ctx.min_cohort, ctx.min_examples)
     values[hidden] = np.nan
     values[:, hidden] = np.nan
     max_error = 0.0
