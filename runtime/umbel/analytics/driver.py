@@ -22,7 +22,7 @@ from umbel.analytics.basis import BasisQuestions
 from umbel.analytics.by_silo import BySiloQuestions, add_estimates_by_silo
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.earlier_results.receiving import ResultQuestions
-from umbel.analytics.earlier_results.sending import informed, required_results
+from umbel.analytics.earlier_results.sending import attach_results, required_results
 from umbel.analytics.exact.checking import checking
 from umbel.analytics.exact.derived import check_derived, check_deviations
 from umbel.analytics.exact.describe import TABLES, describe
@@ -91,7 +91,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
         published = _published_state(ctx)
-        informed_silos = informed(silos, analysis, done)
+        informed_silos = attach_results(silos, analysis, done)
         try:
             result = required_results(analysis, done) | _run_step(informed_silos, ctx, analysis, done)
             published = _published_state(ctx)
@@ -113,10 +113,10 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         about |= {"results": "Rounded", "inference": "Calibrated"}
     else:
         blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
-        suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
-        withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
+        suppress_moments(attach_results(silos, analysis, done), analysis, done, ctx.min_examples)
+        withhold_parts(attach_results(silos, analysis, done), analysis, done, ctx.min_examples)
     if ctx.named_silos:
-        add_estimates_by_silo(informed(silos, analysis, done), ctx.named_silos, done)
+        add_estimates_by_silo(attach_results(silos, analysis, done), ctx.named_silos, done)
     # The exact coefficients were kept only for the predictions of later steps.
     steps = [{key: value for key, value in outcome.items() if key != FITTED} for outcome in done]
     return about | {"steps": steps}

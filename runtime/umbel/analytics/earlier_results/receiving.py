@@ -39,30 +39,31 @@ class ResultQuestions:
         known = table_of(ctx).later.known
         for text, result in approved.items():
             if text in results:
-                _keep_unchanged(ctx, result, results[text])
+                _check_unchanged(ctx, result, results[text])
                 if result not in known:
-                    known[result] = _known(ctx, result, results[text])
+                    known[result] = _to_known_result(ctx, result, results[text])
         return dict(getattr(self, name)(ctx, **payload))
 
 
-def _known(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
+def _to_known_result(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
     if result.function == "predict":
         return prediction(ctx, analysis_of(ctx).named_steps[result.step], value)
     number = check_array(np.array(value, np.float64), ())
     return KnownResult((), lambda _, rows: np.full(rows, number))
 
 
-def _keep_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) -> None:
+def _check_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) -> None:
     """Raises Refusal if the result had another value earlier in this job, also before a restart."""
-    given = json.dumps(value, sort_keys=True)
+    received = json.dumps(value, sort_keys=True)
     if result not in ctx.cache:
-        first = given
+        first = received
         if ctx.state_dir:
+            # The file keeps the first value across restarts.
             key = hashlib.sha256(json.dumps([ctx.analysis, str(result)], sort_keys=True).encode()).hexdigest()
             file = ctx.state_dir / f"result-{key[:32]}"
             if not file.exists():
-                write_private(file, given.encode())
+                write_private(file, received.encode())
             first = file.read_text()
         ctx.cache[result] = first
-    if ctx.cache[result] != given:
+    if ctx.cache[result] != received:
         raise Refusal("ResultChanged", f"{result} had another value earlier; start a new job")

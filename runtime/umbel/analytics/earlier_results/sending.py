@@ -35,9 +35,9 @@ class _InformedSilos:
             raise SilosRefused(name, error.refusals) from error.__cause__
 
 
-def informed(silos: Silos, analysis: Analysis, done: Outcomes) -> Silos:
+def attach_results(silos: Silos, analysis: Analysis, done: Outcomes) -> Silos:
     """Returns silos that can compute every column whose results are known after the steps ``done``."""
-    values = {str(result): _value(analysis, done, result) for result in all_results(analysis)}
+    values = {str(result): _look_up_result(analysis, done, result) for result in all_results(analysis)}
     known = {name: value for name, value in values.items() if value is not None}
     return _InformedSilos(silos, known) if known else silos
 
@@ -49,7 +49,7 @@ def required_results(analysis: Analysis, done: Outcomes) -> dict[str, Any]:
         index = analysis.named_steps[result.step]
         if "failed" in done[index]:
             raise ProgramError(f"it needs {result}, but step {index + 1} has failed; correct that step")
-        if _value(analysis, done, result) is None:
+        if _look_up_result(analysis, done, result) is None:
             raise ProgramError(
                 f"it needs {result}, which step {index + 1} does not publish; write a number in its place"
             )
@@ -57,7 +57,8 @@ def required_results(analysis: Analysis, done: Outcomes) -> dict[str, Any]:
     return {"uses": uses} if uses else {}
 
 
-def _value(analysis: Analysis, done: Outcomes, result: EarlierResult) -> float | dict[str, Any] | None:
+def _look_up_result(analysis: Analysis, done: Outcomes, result: EarlierResult) -> float | dict[str, Any] | None:
+    """Returns a model, a mean or a standard deviation. It is None unless its step is done, and has published it."""
     index = analysis.named_steps[result.step]
     if index >= len(done) or "failed" in done[index]:
         return None
