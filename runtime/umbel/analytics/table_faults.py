@@ -98,11 +98,11 @@ def _try_steps(analysis: Analysis, table: Table) -> Iterator[str]:
                 case Describe():
                     DescribedRows(ctx, index)
                 case Glm():
-                    glm_questions.surveyed(ctx, index, glm_questions.GlmSpec(analysis, step))
+                    glm_questions.survey_glm(ctx, index, glm_questions.GlmSpec(analysis, step))
                 case Survival():
                     for _ in survival_questions.curve_batches(ctx, analysis, step):
                         pass
                     if step.formula:
-                        survival_questions.cox_surveyed(ctx, index)
+                        survival_questions.survey_cox(ctx, index)
         except Refusal as refusal:
             yield f"{table.path}: step {index + 1} ({entry.kind}) would fail with {refusal.public}"

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.models.prediction import prediction
+from umbel.analytics.models.prediction import build_predictor
 from umbel.analytics.rows import analysis_of, check_array
 from umbel.common.files import write_private
 from umbel.manifest.expressions.earlier_steps import all_results
@@ -47,7 +47,7 @@ class ResultQuestions:
 
 def _to_known_result(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
     if result.function == "predict":
-        return prediction(ctx, analysis_of(ctx).named_steps[result.step], value)
+        return build_predictor(ctx, analysis_of(ctx).named_steps[result.step], value)
     number = check_array(np.array(value, np.float64), ())
     return KnownResult((), lambda _, rows: np.full(rows, number))
 

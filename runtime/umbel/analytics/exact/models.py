@@ -15,15 +15,15 @@ from umbel.analytics.exact.curves import OtherCurves, curves_of
 from umbel.analytics.exact.outcomes import OutcomeCheck
 from umbel.analytics.exact.overlap import JointCuts, joint_cuts, published_times
 from umbel.analytics.models.curves import TimeGrid
-from umbel.analytics.models.fit import fit_of
-from umbel.analytics.models.glm import center_of, check_response, fitted
+from umbel.analytics.models.fit import measure_fit
+from umbel.analytics.models.glm import center_of, check_response, fit_glm
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.models.survey import parameters_of, rows_needed
+from umbel.analytics.models.survey import choose_parameters, rows_needed
 from umbel.analytics.models.survival import (
     about_curves,
     check_events,
-    counted,
-    fitted_cox,
+    count_by_time,
+    fit_cox,
     log_rank,
 )
 from umbel.analytics.models.survival_questions import design_of
@@ -41,8 +41,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept)
     )
     check_response(model, found, ctx.min_examples)
-    parameters = parameters_of(model.design, found, ctx.min_examples)
-    exact = fitted(silos, index, model, found, parameters)
+    parameters = choose_parameters(model.design, found, ctx.min_examples)
+    exact = fit_glm(silos, index, model, found, parameters)
     mean = float(found["response"] / found["weight"])
     magnitude = max(abs(mean), exact.result["dispersion"] ** 0.5) or 1
     check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples, (mean, magnitude))
@@ -50,13 +50,13 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         check.terms(weighted=bool(step.weights))
         check.outcome(str(model.response))
     result |= exact.result
-    return result | fit_of(silos, index, model, result, center_of(found), ctx.min_examples)
+    return result | measure_fit(silos, index, model, result, center_of(found), ctx.min_examples)
 
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     found = silos.sum("survival_rows", step=index)
     result = summarize_basis(silos, ctx, index, found)
-    grid, counts = counted(silos, index, step, found, ctx.min_examples)
+    grid, counts = count_by_time(silos, index, step, found, ctx.min_examples)
     result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
     result |= _curves(silos, ctx, analysis, index, counts, grid)
     result["logRank"] = log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
@@ -115,7 +115,7 @@ def _cox(
     events = int(found["events"])
     result = summarize_basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
     check_events(events, ctx.min_examples)
-    exact = fitted_cox(silos, index, step, design, parameters_of(design, found, ctx.min_examples))
+    exact = fit_cox(silos, index, step, design, choose_parameters(design, found, ctx.min_examples))
     with checking(result):
         check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples)
         check.terms(weighted=bool(step.weights))

@@ -17,7 +17,7 @@ from umbel.analytics.leverage.questions import (
     secret_leverages,
 )
 from umbel.analytics.models import glm_questions
-from umbel.analytics.models.design import evaluated
+from umbel.analytics.models.design import evaluate_factor
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, check_array, filter_columns, passes_filter, step_of
 from umbel.manifest.fields.analysis import Describe, Glm, Survival
@@ -45,7 +45,7 @@ class _CellMatrix:
         for parts in self._indicators():
             rows += [part.sum() for part in parts]
         self._takes_part = [
-            glm_questions.surveyed(ctx, index, GlmSpec(analysis, step))["silos"]
+            glm_questions.survey_glm(ctx, index, GlmSpec(analysis, step))["silos"]
             if isinstance(step, Glm)
             else own >= silo_minimum(ctx)
             for index, (analysis, step), own in zip(indices, steps, rows, strict=True)
@@ -106,7 +106,7 @@ class _SumMatrix:
 
     def _addends(self, batch: Batch, index: int, column: str, level: int) -> Floats:
         if level in (VALUES, SQUARES):
-            return evaluated(self._responses[index], batch) if index in self._responses else batch[column]
+            return evaluate_factor(self._responses[index], batch) if index in self._responses else batch[column]
         return np.asarray((batch[column] == level) | (level == PRESENCE), np.float64)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import numpy as np
 
 from umbel.analytics.exact.publications import WeightedSums
-from umbel.analytics.models.design import evaluated
+from umbel.analytics.models.design import evaluate_factor
 from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.thresholds import silo_minimum
@@ -61,7 +61,7 @@ def _addends(analysis: Analysis, part: WeightedSums, batch: Batch) -> Floats:
         return np.where(np.isnan(values)[:, None], np.nan, values[:, None] == np.arange(levels))
     if part.summed.function == "log":
         values = np.where(values > 0, values, np.nan)
-    return evaluated(part.summed, {part.column: values})
+    return evaluate_factor(part.summed, {part.column: values})
 
 
 def _is_linear(triangle: Floats, known: int) -> bool:

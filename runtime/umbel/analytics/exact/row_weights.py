@@ -13,8 +13,8 @@ from umbel.analytics.exact.questions import BLOCK_ROWS
 from umbel.analytics.exact.recodings import follows_from, sources_of
 from umbel.analytics.leverage import span
 from umbel.analytics.leverage.questions import checked_basis, secret_leverages
-from umbel.analytics.models.glm_questions import GlmSpec, surveyed
-from umbel.analytics.models.survival_questions import cox_surveyed
+from umbel.analytics.models.glm_questions import GlmSpec, survey_glm
+from umbel.analytics.models.survival_questions import survey_cox
 from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter, step_of
 from umbel.analytics.suppression import Mask
 from umbel.analytics.trees.sample import TreeRows
@@ -46,10 +46,10 @@ class _PartWeights:
                     if not described.enough[described.layout.columns.index(str(part.partner))]:
                         self._partner = None
             case Glm():
-                self._takes_part = surveyed(ctx, part.step, GlmSpec(self._analysis, step))["silos"]
+                self._takes_part = survey_glm(ctx, part.step, GlmSpec(self._analysis, step))["silos"]
             case Survival():
                 if part.kind == "cox":
-                    self._takes_part = cox_surveyed(ctx, part.step)["events"]
+                    self._takes_part = survey_cox(ctx, part.step)["events"]
             case Trees():
                 if step.early_stopping:
                     self._training = TreeRows(ctx, self._analysis, step).training

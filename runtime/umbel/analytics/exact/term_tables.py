@@ -64,10 +64,10 @@ class _ModelColumns:
     def batches(self, ctx: QuestionContext) -> Iterator[Batch]:
         if isinstance(self._step, Glm):
             model = GlmSpec(self._analysis, self._step)
-            survey = glm_questions.surveyed(ctx, self._index, model)
+            survey = glm_questions.survey_glm(ctx, self._index, model)
             batches = model.batches(ctx)
         else:
-            survey = survival_questions.cox_surveyed(ctx, self._index)
+            survey = survival_questions.survey_cox(ctx, self._index)
             batches = survival_questions.cox_batches(ctx, self._analysis, self._step)
         return (batch for batch, _, _ in batches if survey["silos"] and survey.get("events", True))
 

@@ -45,11 +45,11 @@ class ModelMatrix:
         if isinstance(self._step, Glm):
             model = GlmSpec(self._analysis, self._step)
             self._design = model.design
-            self._survey = glm_questions.surveyed(ctx, index, model)
+            self._survey = glm_questions.survey_glm(ctx, index, model)
             within = self._step.adjust_for_silo
         else:
             self._design = survival_questions.design_of(self._analysis, self._step)
-            self._survey = survival_questions.cox_surveyed(ctx, index)
+            self._survey = survival_questions.survey_cox(ctx, index)
             within = True
         self.width = len(self._design.parameters) + 2
         self.stratum = int(self._survey["rows"]) if within and view == FITTED else 0

@@ -33,48 +33,55 @@ def first_iterate(
     The basis changes only for a model that cannot be fitted otherwise, because silos of Umbel 0.2 do not accept one.
     """
 
-    def checked(first: Iterate, chosen: Parameters) -> tuple[Iterate, Parameters]:
+    def check(first: Iterate, chosen: Parameters) -> tuple[Iterate, Parameters]:
         magnitudes = np.array([*np.ones(len(intercept)), *chosen.magnitudes])
         check_rank(first, [*intercept, *chosen.names], magnitudes, within_silos=within_silos)
         return first, chosen
 
     first = start(parameters)
     try:
-        return checked(first, parameters)
+        return check(first, parameters)
     except ProgramError:
-        better = _with_remainders(start, first, parameters, len(intercept))
-        if better is None:
+        replaced = _replace_powers(start, first, parameters, len(intercept))
+        if replaced is None:
             raise
-    return checked(*better)
+    return check(*replaced)
 
 
-def _with_remainders(
-    start: Callable[[Parameters], Iterate], first: Iterate, parameters: Parameters, offset: int
+def _replace_powers(
+    start: Callable[[Parameters], Iterate], first: Iterate, parameters: Parameters, intercepts: int
 ) -> tuple[Iterate, Parameters] | None:
-    """Replaces each nearly explained power by its remainder. Returns None if none is, or if one is truly collinear."""
+    """Replaces each nearly explained power by its remainder. Returns None if none is, or if one is truly collinear.
+
+    The information matrix has ``intercepts`` columns, 0 or 1, before those of the parameters.
+    """
     basis = np.eye(len(parameters.names))
     magnitudes = parameters.magnitudes.copy()
-    for at in np.flatnonzero(parameters.powers).tolist():
-        place = offset + at
-        slopes, remainder = _regression(first.information, place)
-        if remainder >= NEARLY_EXPLAINED * first.information[place, place]:
+    for power in np.flatnonzero(parameters.powers).tolist():
+        column = intercepts + power
+        slopes, remainder = _regress_on_earlier(first.information, column)
+        if remainder >= NEARLY_EXPLAINED * first.information[column, column]:
             continue
-        basis[at] -= slopes[offset:] @ basis[:at]
+        # One step of Gram and Schmidt: power - Σ slope · earlier column.
+        basis[power] -= slopes[intercepts:] @ basis[:power]
+        # The silos form the products anew, since the old ones lack the digits of the remainder.
         first = start(replace(parameters, basis=basis))
-        deviation = np.sqrt(max(_regression(first.information, place)[1], 0) / first.weight)
-        if deviation <= ROUNDING * magnitudes[at]:
+        _, remainder = _regress_on_earlier(first.information, column)
+        deviation = np.sqrt(max(remainder, 0) / first.weight)
+        if deviation <= ROUNDING * magnitudes[power]:
             return None
-        magnitudes[at] = deviation
+        magnitudes[power] = deviation
     changed = (magnitudes != parameters.magnitudes).any()
     return (first, replace(parameters, basis=basis, magnitudes=magnitudes)) if changed else None
 
 
-def _regression(information: Floats, place: int) -> tuple[Floats, float]:
-    """Regresses one column on the earlier ones. Returns the slopes, and the sum of squares that remains."""
-    scale = np.sqrt(np.maximum(np.diag(information)[:place], 0))
+def _regress_on_earlier(information: Floats, column: int) -> tuple[Floats, float]:
+    """Regresses a column y on the earlier ones, X. Returns the slopes, and the sum of squares that remains."""
+    gram = information[:column, :column]  # XᵀX
+    products = information[:column, column]  # Xᵀy
+    # Solve XᵀX · slopes = Xᵀy with a unit diagonal, so that the columns' units do not matter.
+    scale = np.sqrt(np.maximum(np.diag(gram), 0))
     scale[scale == 0] = 1
-    products = information[:place, place]
-    slopes = (
-        np.linalg.lstsq(information[:place, :place] / np.outer(scale, scale), products / scale, rcond=None)[0] / scale
-    )
-    return slopes, float(information[place, place] - slopes @ products)
+    slopes = np.linalg.lstsq(gram / np.outer(scale, scale), products / scale, rcond=None)[0] / scale
+    # yᵀy - slopes · Xᵀy
+    return slopes, float(information[column, column] - slopes @ products)

@@ -41,7 +41,7 @@ class TimeGrid:
     def moments(self, times: Collection[float]) -> list[int]:
         """Returns the moments of those times at which rows are counted."""
         positions = [time / self.unit for time in times]
-        return sorted({round(at) for at in positions if math.isclose(at, round(at))})
+        return sorted({round(position) for position in positions if math.isclose(position, round(position))})
 
     def steps(self, counts: Counts) -> list[int]:
         """Returns the moments of the grid that end an interval with some count."""
@@ -53,31 +53,31 @@ def at_risk_of(counts: Counts) -> Counts:
     return np.cumsum(counts.sum(axis=-2)[..., ::-1], axis=-1)[..., ::-1]
 
 
-def tabled_moments(counts: Counts, grid: TimeGrid, least: int) -> list[int]:
+def tabled_moments(counts: Counts, grid: TimeGrid, min_count: int) -> list[int]:
     """Returns the default moments of the table under the figure, with a fixed follow-up's end even off the grid."""
-    ends = end_of_follow_up(counts, TimeGrid(grid.unit, 1, grid.exact), least)
-    return ending_with(ends, default_moments(counts, grid, least))
+    ends = end_of_follow_up(counts, TimeGrid(grid.unit, 1, grid.exact), min_count)
+    return ending_with(ends, default_moments(counts, grid, min_count))
 
 
-def default_moments(counts: Counts, grid: TimeGrid, least: int) -> range:
+def default_moments(counts: Counts, grid: TimeGrid, min_count: int) -> range:
     """Returns evenly spaced moments, at round times if possible, for as long as some group has enough rows at risk."""
-    last = int(np.count_nonzero((at_risk_of(counts)[:, 1:] >= least).any(axis=0))) - 1
+    last = int(np.count_nonzero((at_risk_of(counts)[:, 1:] >= min_count).any(axis=0))) - 1
     last = last // grid.stride
     interval = grid.time(grid.stride)
     if last < 1:
         return range(0)
     step = round_step(last * interval / DEFAULT_TIMES) / interval
-    if not math.isclose(step, round(step)):
+    if not math.isclose(step, round(step)):  # no round time lies on the grid, so take a round number of intervals
         step = round_step(max(1, last / DEFAULT_TIMES))
     return range(round(step) * grid.stride, last * grid.stride + 1, round(step) * grid.stride)
 
 
-def end_of_follow_up(counts: Counts, grid: TimeGrid, least: int) -> list[int]:
+def end_of_follow_up(counts: Counts, grid: TimeGrid, min_count: int) -> list[int]:
     """Returns the last moment of a fixed follow-up, if any: many rows are censored at it, and hardly any go on."""
     censored = counts[:, CENSORED].sum(axis=0)
     end = int(censored.argmax())
     is_fixed = censored[end] > max(1, censored.sum() / 4, 10 * counts[..., end + 1 :].sum())
-    is_shown = grid.exact and end % grid.stride == 0 and (counts[:, CENSORED, end] >= least).any()
+    is_shown = grid.exact and end % grid.stride == 0 and (counts[:, CENSORED, end] >= min_count).any()
     return [end] if end and is_fixed and is_shown else []
 
 

@@ -31,7 +31,8 @@ class Design:
     """The design matrix of a formula, as a recipe that any batch of rows can be put through.
 
     ``parameters`` has an entry for each column of the matrix except the intercept: the parts whose product the column
-    is. ``crossings`` has the sets of categorical columns whose cells the model distinguishes.
+    is. ``crossings`` has the sets of categorical columns whose cells the model distinguishes. ``with_numbers``
+    has the indices of the parameters that are no mere indicators of levels.
     """
 
     def __init__(self, analysis: Analysis, formula: Formula, *, intercept: bool) -> None:
@@ -43,31 +44,37 @@ class Design:
         for term in formula.terms:
             for coding in self._codings(term, spanned):
                 parts = [self._parts(factor, coding[factor]) for factor in term if factor in coding]
+                # Reversed twice, so that the first factor's levels change fastest, as in patsy.
                 self.parameters += [product[::-1] for product in itertools.product(*parts[::-1])]
             self.terms += [term] * (len(self.parameters) - len(self.terms))
         singles = [(name,) for name in self.columns if self.levels[name]]
         self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self.categorical, formula.terms))]))
-        self.with_numbers = [  # the parameters that are no mere indicators of levels
-            at for at, parts in enumerate(self.parameters) if not all(self.levels[part.factor.column] for part in parts)
-        ]
+        self.with_numbers = [index for index, parts in enumerate(self.parameters) if not self._is_indicator(parts)]
         self.names = [":".join(map(self._name, parts)) for parts in self.parameters]
+
+    def _is_indicator(self, parts: Sequence[FactorPart]) -> bool:
+        return all(self.levels[part.factor.column] for part in parts)
 
     def _codings(self, term: Term, spanned: set[frozenset[Factor]]) -> list[dict[Factor, bool]]:
         """Returns the products that ``term`` adds to ``spanned``, with whether each factor is a contrast, as in patsy.
 
         With levels, `a:b` spans the intercept and the contrasts of `a`, of `b` and of both. Two of these that differ
-        by one factor are joined, and that factor keeps all its levels.
+        by one factor are joined, and that factor keeps all its levels. So `a + a:b` adds the contrasts of `b` and of
+        both, which become all levels of `a` times the contrasts of `b`.
         """
-        numbers = {factor: False for factor in term if not self.levels[factor.column]}
-        others = [factor for factor in term if factor not in numbers]
-        subsets = (chosen for size in range(len(others) + 1) for chosen in itertools.combinations(others, size))
-        codings = [
-            coding for subset in subsets if frozenset(coding := numbers | dict.fromkeys(subset, True)) not in spanned
-        ]
+        numeric = {factor: False for factor in term if not self.levels[factor.column]}
+        categorical = [factor for factor in term if factor not in numeric]
+        codings = []
+        for size in range(len(categorical) + 1):
+            for contrasts in itertools.combinations(categorical, size):
+                coding = numeric | dict.fromkeys(contrasts, True)
+                if frozenset(coding) not in spanned:
+                    codings.append(coding)
         spanned.update(map(frozenset, codings))
         while pair := next(filter(_joinable, itertools.combinations(codings, 2)), None):
-            codings.remove(pair[0])
-            pair[1].update(dict.fromkeys(pair[1].keys() - pair[0].keys(), False))
+            shorter, longer = pair
+            codings.remove(shorter)
+            longer.update(dict.fromkeys(longer.keys() - shorter.keys(), False))
         return codings
 
     def categorical(self, term: Term) -> tuple[str, ...]:
@@ -94,7 +101,9 @@ class Design:
         for line, parts in zip(matrix, self.parameters, strict=True):
             for part in parts:
                 name = part.factor.column
-                line *= batch[name] == part.index if self.levels[name] else evaluated(part.factor, batch, part.index)
+                line *= (
+                    batch[name] == part.index if self.levels[name] else evaluate_factor(part.factor, batch, part.index)
+                )
         return matrix
 
 
@@ -103,7 +112,7 @@ def _joinable(pair: tuple[dict[Factor, bool], dict[Factor, bool]]) -> bool:
     return len(longer) == len(shorter) + 1 and shorter.items() <= longer.items()
 
 
-def evaluated(factor: Factor, batch: Batch, index: int = 0) -> Floats:
+def evaluate_factor(factor: Factor, batch: Batch, index: int = 0) -> Floats:
     values = batch[factor.column]
     if factor.function == "log":
         if (values <= 0).any():
@@ -118,8 +127,10 @@ def evaluated(factor: Factor, batch: Batch, index: int = 0) -> Floats:
 
 def _restricted_cubic(values: Floats, knots: Sequence[float], number: int) -> Floats:
     """Harrell's basis: cubic between the knots, and linear beyond the outer ones."""
-    own = knots[number]
-    before = knots[-2]
+    knot = knots[number]
+    penultimate = knots[-2]
     last = knots[-1]
-    first, second, third = (np.maximum(values - knot, 0) ** 3 for knot in (own, before, last))
-    return (first - (second * (last - own) - third * (before - own)) / (last - before)) / (last - knots[0]) ** 2
+    first, second, third = (np.maximum(values - start, 0) ** 3 for start in (knot, penultimate, last))
+    # Beyond the last knot, this cancels the cubic and the square of the first term.
+    tail = (second * (last - knot) - third * (penultimate - knot)) / (last - penultimate)
+    return (first - tail) / (last - knots[0]) ** 2

@@ -54,6 +54,7 @@ class Binomial:
         yes = expit(predictor)
         no = expit(-predictor)
         rest = 1 - response
+        # The last two terms are the saturated model's, and are 0 unless the response is a proportion.
         loss = np.logaddexp(0, predictor) - response * predictor + xlogy(response, response) + xlogy(rest, rest)
         return response * no - rest * yes, yes * no, 2 * loss
 
@@ -67,6 +68,7 @@ class Binomial:
         def excess(intercept: float) -> float:
             return math.fsum(weights @ expit(predictor + intercept) for predictor, weights in pieces) / weight - mean
 
+        # There is no closed form. This far from the logit of the mean, all predictions lie on one side of it.
         reach = 1 + max(float(abs(predictor).max()) for predictor, _ in pieces)
         return float(brentq(excess, self.link(mean) - reach, self.link(mean) + reach, xtol=1e-14, maxiter=500))
 

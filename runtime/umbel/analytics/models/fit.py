@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 from scipy.special import gammaln, xlogy
 
-from umbel.analytics.models.glm_questions import GlmSpec, surveyed
-from umbel.analytics.models.prediction import fitted_model, prediction
+from umbel.analytics.models.glm_questions import GlmSpec, survey_glm
+from umbel.analytics.models.prediction import build_predictor, fitted_model
 from umbel.analytics.rows import Floats, check_array, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Glm
@@ -26,8 +26,8 @@ MAX_EDGES = FIRST_BINS + 1000 * PARTS * REFINEMENTS
 DECIMALS = 3  # an exact AUC is a fraction that would give the number of events
 
 
-def fit_of(
-    silos: Silos, index: int, model: GlmSpec, result: Mapping[str, Any], mean: float, least: int
+def measure_fit(
+    silos: Silos, index: int, model: GlmSpec, result: Mapping[str, Any], mean: float, min_count: int
 ) -> dict[str, Any]:
     """Returns the measures that apply to the model. ``mean``: of the response less the offset.
 
@@ -45,12 +45,15 @@ def fit_of(
             if squares > 0:
                 fit["rSquared"] = 1 - deviance / squares
         elif model.family == "Poisson" and not model.step.weights:
+            # The deviance is twice the distance from the saturated model.
             likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
         else:
             likelihood = -deviance / 2
     if model.step.auc:
         fitted = fitted_model(model.analysis, model.step, result)
-        fit |= _auc(lambda edges: silos.sum("glm_ranks", step=index, fitted=fitted, edges=edges)["counts"], least)
+        fit |= _estimate_auc(
+            lambda edges: silos.sum("glm_ranks", step=index, fitted=fitted, edges=edges)["counts"], min_count
+        )
     if likelihood is not None and not model.step.weights:
         parameters = len(result["coefficients"]) + result["silos"] * model.step.adjust_for_silo
         fit |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
@@ -63,21 +66,24 @@ def _fits_a_constant(model: GlmSpec) -> bool:
     return model.intercept or any(all(design.levels[factor.column] for factor in term) for term in design.terms)
 
 
-def _auc(ask: Callable[[Floats], Counts], least: int) -> dict[str, float]:
+def _estimate_auc(ask: Callable[[Floats], Counts], min_count: int) -> dict[str, float]:
     """Returns the AUC from counts in bins of the predicted probability, and a bound on its error.
 
-    The pairs within a bin count as ties. As for percentiles, a bin is split only if it has ``least`` rows.
+    The pairs within a bin count as ties. As for percentiles, a bin is split only if it has ``min_count`` rows.
     """
     edges = np.linspace(0, 1, FIRST_BINS + 1)
     while True:
         counts = ask(edges)
         others, events = counts / counts.sum(axis=1, keepdims=True)
+        # The share of all pairs of an event and a non-event that lie in each bin, and so have no known order.
         unordered = others * events * (np.diff(edges) > NARROWEST)
-        wide = np.flatnonzero((unordered > NEGLIGIBLE) & (counts.sum(axis=0) >= least))
+        wide = np.flatnonzero((unordered > NEGLIGIBLE) & (counts.sum(axis=0) >= min_count))
         if not len(wide) or unordered.sum() < 10**-DECIMALS:
             break
         edges = np.union1d(edges, np.linspace(edges[wide], edges[wide + 1], PARTS + 1))
+    # The chance that an event has a higher prediction than a non-event, with half of the ties.
     area = float(events @ (others.cumsum() - others / 2))
+    # Half of the unordered pairs, and half a unit of the last decimal.
     error = math.ceil((unordered.sum() * 10**DECIMALS + 1) / 2) / 10**DECIMALS
     return {"auc": round(area, DECIMALS), "aucMaxError": error}
 
@@ -90,7 +96,7 @@ class FitQuestions:
         """The log-likelihood of a saturated Poisson model, or else the sum of squares around ``mean``."""
         model = GlmSpec(*step_of(ctx, step, Glm))
         total = 0.0
-        for batch, _, _ in model.batches(ctx) if surveyed(ctx, step, model)["silos"] else ():
+        for batch, _, _ in model.batches(ctx) if survey_glm(ctx, step, model)["silos"] else ():
             response, weights, offset = model.outcomes(batch)
             if model.family == "Poisson":
                 total += float(weights @ (xlogy(response, response) - response - gammaln(response + 1)))
@@ -106,8 +112,8 @@ class FitQuestions:
             raise Refusal("NotApproved", "the step has no AUC")
         inner = check_array(edges, (min(len(edges), MAX_EDGES),))[1:-1]
         counts = np.zeros((2, len(inner) + 1), np.int64)
-        predicted = prediction(ctx, step, fitted).values
-        for batch, rows, _ in model.batches(ctx) if surveyed(ctx, step, model)["silos"] else ():
+        predicted = build_predictor(ctx, step, fitted).values
+        for batch, rows, _ in model.batches(ctx) if survey_glm(ctx, step, model)["silos"] else ():
             bins = np.searchsorted(inner, predicted(batch, rows))
             np.add.at(counts, (model.outcomes(batch)[0].astype(np.intp), bins), 1)
         return {"counts": counts}

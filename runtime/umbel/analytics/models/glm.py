@@ -11,36 +11,36 @@ import numpy as np
 from umbel.analytics.models.conditioning import first_iterate
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.models.newton import INTERCEPT, Iterate, inverse, maximum
+from umbel.analytics.models.newton import INTERCEPT, Iterate, inverse, maximize_likelihood
 from umbel.analytics.models.survey import FittedModel, Parameters
-from umbel.analytics.models.terms import estimated
+from umbel.analytics.models.terms import summarize_estimates
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
 from umbel.sdk.questions import ProgramError, Silos
 
 
-def center_of(found: Mapping[str, Any]) -> float:
+def center_of(survey: Mapping[str, Any]) -> float:
     """Returns the mean of the response less the offset."""
-    return float(found["response"] / found["weight"]) - float(found["offset"] / found["weight"])
+    return float(survey["response"] / survey["weight"]) - float(survey["offset"] / survey["weight"])
 
 
-def fitted(
+def fit_glm(
     silos: Silos,
     index: int,
     model: GlmSpec,
-    found: Mapping[str, Any],
+    survey: Mapping[str, Any],
     parameters: Parameters,
     hidden: Collection[str] = (),
     clusters: int = 0,
 ) -> FittedModel:
-    """Fits the model. ``found``: its survey. ``clusters``: the number of persons, if the errors are to be clustered."""
+    """Fits the model. ``clusters``: the number of persons, if the errors are to be clustered."""
     step = model.step
-    rows = int(found["rows"])
-    shared = model.intercept and not step.adjust_for_silo  # the model has one intercept for all silos
-    active = np.array([shared, *parameters.active])
-    names = ([INTERCEPT] if shared else []) + parameters.names
+    rows = int(survey["rows"])
+    has_intercept = model.intercept and not step.adjust_for_silo  # one for all silos
+    active = np.array([has_intercept, *parameters.active])
+    names = ([INTERCEPT] if has_intercept else []) + parameters.names
     # Centered columns keep their digits in the information matrix even if they are years or timestamps.
-    centers = found["total"] / rows * shared
+    centers = survey["total"] / rows * has_intercept
 
     def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
         full = np.zeros(len(active))
@@ -48,28 +48,34 @@ def fitted(
         sums = silos.sum("glm_derivatives", step=index, coefficients=full, centres=centers, **chosen.payload, **further)
         return Iterate.of(coefficients, sums, active)
 
+    # Start from the model with only an intercept. `uncenter` converts fitted coefficients to those of the formula.
     start = np.zeros(len(names))
     uncenter = np.eye(len(names))
-    if shared:
-        start[0] = FAMILIES[model.family].link(found["response"] / found["weight"]) - found["offset"] / found["weight"]
+    if has_intercept:
+        mean_response = survey["response"] / survey["weight"]
+        start[0] = FAMILIES[model.family].link(mean_response) - survey["offset"] / survey["weight"]
         uncenter[0, 1:] = -parameters.means
     first, parameters = first_iterate(
-        partial(ask, start), parameters, [INTERCEPT] if shared else [], within_silos=step.adjust_for_silo
+        partial(ask, start), parameters, [INTERCEPT] if has_intercept else [], within_silos=step.adjust_for_silo
     )
-    uncenter[:, int(shared) :] = uncenter[:, int(shared) :] @ parameters.combinations.T
+    # The fitted columns may be combinations of the formula's; see `conditioning`.
+    uncenter[:, int(has_intercept) :] = uncenter[:, int(has_intercept) :] @ parameters.combinations.T
     # The intercept of the centered columns goes to infinity with any other coefficient.
-    free = {*hidden, INTERCEPT} if hidden else ()
-    best = maximum(partial(ask, chosen=parameters), first, names, free, quadratic=model.family == "Gaussian")
+    may_diverge = {*hidden, INTERCEPT} if hidden else ()
+    best = maximize_likelihood(
+        partial(ask, chosen=parameters), first, names, may_diverge, quadratic=model.family == "Gaussian"
+    )
     best = ask(best.coefficients, parameters, clustered=True) if clusters else best
-    freedom = rows - len(names) - int(found["silos"]) * step.adjust_for_silo
+    freedom = rows - len(names) - int(survey["silos"]) * step.adjust_for_silo
     dispersion = best.deviance / freedom if model.family == "Gaussian" else 1.0
+    # The inverse of the information, or with robust errors the sandwich: inverse · scores · inverse.
     bread = uncenter @ inverse(best.information)
     covariance = dispersion * bread @ uncenter.T if best.scores is None else bread @ best.scores @ bread.T
     if clusters:  # the correction for few clusters, as in Stata and statsmodels
         covariance *= clusters / max(clusters - 1, 1) * (rows - 1) / freedom
     result = _about(model) | {
         "references": parameters.references,
-        **estimated(model.design, parameters, names, uncenter @ best.coefficients, covariance),
+        **summarize_estimates(model.design, parameters, names, uncenter @ best.coefficients, covariance),
         **({"covariance": (covariance + covariance.T) / 2} if step.covariance else {}),
         "deviance": best.deviance,
         "dispersion": dispersion,
@@ -90,11 +96,11 @@ def _about(model: GlmSpec) -> dict[str, Any]:
     }
 
 
-def check_response(model: GlmSpec, found: Mapping[str, Any], least: int) -> None:
-    nonzero = int(found["nonzero"])
-    not_one = int(found["notOne"])
+def check_response(model: GlmSpec, survey: Mapping[str, Any], min_count: int) -> None:
+    nonzero = int(survey["nonzero"])
+    not_one = int(survey["notOne"])
     if not nonzero or not not_one:
         raise ProgramError(f"{model.response} is the same in all rows; check its column and `where`")
-    if small(nonzero, least) or small(not_one, least):
-        fault = f"{model.response} is the same in all but fewer than {least} rows, which the model would reveal"
+    if small(nonzero, min_count) or small(not_one, min_count):
+        fault = f"{model.response} is the same in all but fewer than {min_count} rows, which the model would reveal"
         raise ProgramError(f"{fault}; use more rows, or a more frequent outcome")

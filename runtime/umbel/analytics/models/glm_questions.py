@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.models.design import Design, evaluated
+from umbel.analytics.models.design import Design, evaluate_factor
 from umbel.analytics.models.families import FAMILIES
-from umbel.analytics.models.survey import ModelSums, complete
+from umbel.analytics.models.survey import ModelSums, drop_incomplete_rows
 from umbel.analytics.persons import sum_by_person
 from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
@@ -36,13 +36,13 @@ class GlmSpec:
         self.columns = [*self.design.columns, *filter(None, further)]
 
     def batches(self, ctx: QuestionContext) -> Iterator[tuple[Batch, int, int]]:
-        return complete(select_batches(ctx, self.analysis, self.step, self.columns), self.step.weights)
+        return drop_incomplete_rows(select_batches(ctx, self.analysis, self.step, self.columns), self.step.weights)
 
     def outcomes(self, batch: Batch) -> tuple[Floats, Floats, Floats]:
         """Returns responses, weights and offsets."""
-        response = evaluated(self.response, batch)
+        response = evaluate_factor(self.response, batch)
         weights = batch[self.step.weights] if self.step.weights else np.ones_like(response)
-        return response, weights, evaluated(self.offset, batch) if self.offset else np.zeros_like(response)
+        return response, weights, evaluate_factor(self.offset, batch) if self.offset else np.zeros_like(response)
 
     def check(self, response: Floats, weights: Floats) -> None:
         if (weights < 0).any():
@@ -56,7 +56,8 @@ class GlmSpec:
                 raise Refusal("InvalidResponse", f"{self.response} must be 0 or 1 for the family Binomial; {remedy}")
 
 
-def surveyed(ctx: QuestionContext, index: int, model: GlmSpec) -> dict[str, Any]:
+def survey_glm(ctx: QuestionContext, index: int, model: GlmSpec) -> dict[str, Any]:
+    """Returns the `ModelSums` of the silo's rows, which are read only once. ``silos`` is 0 if it sits the step out."""
     if ("glm", index) not in ctx.cache:
         survey = ModelSums(model.design, ("weight", "response", "offset", "nonzero", "notOne"))
         for batch, rows, dropped in model.batches(ctx):
@@ -78,7 +79,7 @@ class GlmQuestions:
 
     @question
     def glm_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        return surveyed(ctx, step, GlmSpec(*step_of(ctx, step, Glm)))
+        return survey_glm(ctx, step, GlmSpec(*step_of(ctx, step, Glm)))
 
     @question
     def glm_derivatives(
@@ -99,23 +100,25 @@ class GlmQuestions:
         model = GlmSpec(*step_of(ctx, step, Glm))
         if clustered and not is_rounded(ctx):
             raise Refusal("NotApproved", "only rounded results have clustered errors")
-        own = surveyed(ctx, step, model)
+        survey = survey_glm(ctx, step, model)
         width = len(model.design.parameters) + 1
         coefficients = check_array(coefficients, (width,))
         centres = check_array(centres, (width - 1,))
         basis = None if basis is None else check_array(basis, (width - 1, width - 1))
-        adjusted = model.step.adjust_for_silo and own["silos"]
+        # With `adjustForSilo`, the silo fits its own intercept for these slopes, and never sends it.
+        adjusted = model.step.adjust_for_silo and survey["silos"]
         if adjusted:
-            centres = own["total"] / own["rows"]
+            centres = survey["total"] / survey["rows"]
             slopes = coefficients[1:] if basis is None else coefficients[1:] @ basis
-            coefficients[0] = own_intercept(ctx, model, own, slopes, centres)
+            coefficients[0] = fit_silo_intercept(ctx, model, survey, slopes, centres)
+        robust = model.step.robust or clustered
         deviance = np.zeros(())
         gradient = np.zeros(width)
         information = np.zeros((width, width))
 
         def scores_of_rows() -> Iterator[tuple[Batch, Floats]]:
             """Sums the derivatives on the way, so that the rows are read once."""
-            for batch, rows, _ in model.batches(ctx) if own["silos"] else ():
+            for batch, rows, _ in model.batches(ctx) if survey["silos"] else ():
                 shifted = model.design.matrix(batch, rows) - centres[:, None]
                 matrix = np.vstack([np.ones(rows), shifted if basis is None else basis @ shifted])
                 response, weights, offset = model.outcomes(batch)
@@ -126,11 +129,11 @@ class GlmQuestions:
                 if robust:
                     yield batch, matrix * (weights * residual)
 
-        robust = model.step.robust or clustered
         parts = sum_by_person(ctx, scores_of_rows()) if clustered else (part for _, part in scores_of_rows())
         scores = sum(map(_gram, parts), np.zeros((width, width)))
         weight = information[0, 0]
-        if adjusted and weight > 0:  # eliminates the intercept, whose line and column become 0
+        if adjusted and weight > 0:
+            # The Schur complement profiles the intercept out. Its line and column become 0.
             reduction = np.eye(width)
             reduction[:, 0] -= information[0] / weight
             gradient = reduction @ gradient
@@ -144,10 +147,12 @@ def _gram(matrix: Floats) -> Floats:
     return matrix @ matrix.T
 
 
-def own_intercept(ctx: QuestionContext, model: GlmSpec, own: dict[str, Any], slopes: Floats, centers: Floats) -> float:
+def fit_silo_intercept(
+    ctx: QuestionContext, model: GlmSpec, survey: dict[str, Any], slopes: Floats, centers: Floats
+) -> float:
     pieces = []
     for batch, rows, _dropped in model.batches(ctx):
         if rows:
             _, weights, offset = model.outcomes(batch)
             pieces.append((slopes @ (model.design.matrix(batch, rows) - centers[:, None]) + offset, weights))
-    return FAMILIES[model.family].intercept(pieces, own["response"] / own["weight"], own["weight"])
+    return FAMILIES[model.family].intercept(pieces, survey["response"] / survey["weight"], survey["weight"])

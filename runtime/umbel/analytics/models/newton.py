@@ -37,12 +37,12 @@ class Iterate:
     scores: Floats | None = None
 
     @classmethod
-    def of(cls, coefficients: Floats, found: Mapping[str, Any], active: Any) -> Iterate:
+    def of(cls, coefficients: Floats, sums: Mapping[str, Any], active: Any) -> Iterate:
         square = np.ix_(active, active)
-        scores = found["scores"][square] if "scores" in found else None
-        gradient = found["gradient"][active]
-        information = found["information"][square]
-        return cls(coefficients, float(found["deviance"]), gradient, information, float(found["weight"]), scores)
+        scores = sums["scores"][square] if "scores" in sums else None
+        gradient = sums["gradient"][active]
+        information = sums["information"][square]
+        return cls(coefficients, float(sums["deviance"]), gradient, information, float(sums["weight"]), scores)
 
 
 def inverse(matrix: Floats) -> Floats:
@@ -54,20 +54,20 @@ def inverse(matrix: Floats) -> Floats:
 def check_rank(first: Iterate, names: Sequence[str], magnitudes: Floats, *, within_silos: bool) -> None:
     """Raises ProgramError for the first column that is constant, or a combination of earlier ones."""
     diagonal = np.diag(first.information)
-    for at in np.flatnonzero(diagonal <= first.weight * (1e-13 * magnitudes) ** 2).tolist():
-        place = "within each silo, and the model compares rows only there" if within_silos else "in all rows"
-        raise ProgramError(f"collinearity: {names[at]} is the same {place}; remove it from the formula")
+    for column in np.flatnonzero(diagonal <= first.weight * (1e-13 * magnitudes) ** 2).tolist():
+        scope = "within each silo, and the model compares rows only there" if within_silos else "in all rows"
+        raise ProgramError(f"collinearity: {names[column]} is the same {scope}; remove it from the formula")
     correlations = first.information / np.sqrt(np.outer(diagonal, diagonal))
-    for at in range(1, len(names)):
-        shares = np.linalg.solve(correlations[:at, :at], correlations[:at, at])
-        if 1 - shares @ correlations[:at, at] < COLLINEAR:
-            others = ", ".join(
-                names[column] for column in np.flatnonzero(abs(shares) > 1e-4 * abs(shares).max()).tolist()
-            )
-            raise ProgramError(f"collinearity: {names[at]} follows from {others}; remove one of them from the formula")
+    for column in range(1, len(names)):
+        # Regress the column on the earlier ones. 1 - R² is the share of its variance that they leave.
+        slopes = np.linalg.solve(correlations[:column, :column], correlations[:column, column])
+        if 1 - slopes @ correlations[:column, column] < COLLINEAR:
+            involved = np.flatnonzero(abs(slopes) > 1e-4 * abs(slopes).max()).tolist()
+            fault = f"{names[column]} follows from {', '.join(names[other] for other in involved)}"
+            raise ProgramError(f"collinearity: {fault}; remove one of them from the formula")
 
 
-def maximum(
+def maximize_likelihood(
     ask: Callable[[Floats], Iterate],
     first: Iterate,
     names: Sequence[str],
@@ -81,40 +81,44 @@ def maximum(
     ``hidden`` coefficients are not published, so they may go to infinity while the others converge.
     """
     point = first
-    before = np.inf
+    previous_length = np.inf
     asked = 0
     while asked < MAX_QUESTIONS:
         step = inverse(point.information) @ point.gradient
-        length = float(step @ point.gradient)
-        if length < CONVERGED or before <= length < 1e-9 or (quadratic and asked == 2):
+        length = float(step @ point.gradient)  # squared, in standard errors
+        is_only_noise = previous_length <= length < 1e-9  # tiny steps have stopped shrinking
+        if length < CONVERGED or is_only_noise or (quadratic and asked == 2):
             return point
+        # Under separation the likelihood flattens: the step is short in today's errors, but long in the first ones.
         if length < FLATTENED * (step @ first.information @ step):
             moves = abs(step) * np.sqrt(np.diag(first.information))
-            if all(names[at] in hidden for at in np.flatnonzero(moves > DRIFT * moves.max()).tolist()):
+            diverging = np.flatnonzero(moves > DRIFT * moves.max()).tolist()
+            if all(names[column] in hidden for column in diverging):
                 return point
-            raise _separation(step, first, names)
-        before = length
+            raise _separation_error(step, first, names)
+        previous_length = length
+        # Halve the step until the deviance does not rise.
         while asked < MAX_QUESTIONS:
             trial = ask(point.coefficients + step)
-            asked = asked + 1
+            asked += 1
             better = trial.deviance <= point.deviance + 1e-9 * (abs(point.deviance) + 1)
-            if quadratic or (better and definite(trial.information)):
+            if quadratic or (better and is_positive_definite(trial.information)):
                 point = trial
                 break
-            if better:
-                raise _separation(step, first, names)
+            if better:  # but without any curvature left
+                raise _separation_error(step, first, names)
             step = step / 2
     if step @ point.information @ step < FLATTENED**0.5 * (step @ first.information @ step):
-        raise _separation(step, first, names)
+        raise _separation_error(step, first, names)
     raise ProgramError(f"the fit has not converged after {MAX_QUESTIONS} steps; look for outliers, or use fewer terms")
 
 
-def definite(matrix: Floats) -> bool:
+def is_positive_definite(matrix: Floats) -> bool:
     diagonal = np.diag(matrix)
     return bool((diagonal > 0).all() and np.linalg.eigvalsh(matrix / np.sqrt(np.outer(diagonal, diagonal)))[0] > 1e-14)
 
 
-def _separation(step: Floats, first: Iterate, names: Sequence[str]) -> ProgramError:
+def _separation_error(step: Floats, first: Iterate, names: Sequence[str]) -> ProgramError:
     moves = abs(step) * np.sqrt(np.diag(first.information)) * [name != INTERCEPT for name in names]
     terms = ", ".join(names[column] for column in np.flatnonzero(moves >= 0.1 * moves.max()).tolist())
     fault = f"separation: the outcome of some rows follows from {terms}, so no finite coefficient fits best"

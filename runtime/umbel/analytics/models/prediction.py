@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.models.design import evaluated
+from umbel.analytics.models.design import evaluate_factor
 from umbel.analytics.models.families import FAMILIES
-from umbel.analytics.models.glm_questions import GlmSpec, own_intercept, surveyed
+from umbel.analytics.models.glm_questions import GlmSpec, fit_silo_intercept, survey_glm
 from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.rows import Batch, Floats, check_array, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
@@ -24,6 +24,7 @@ def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> di
     """Returns the intercept and a coefficient for each column of the design, and the levels that the model has seen."""
     design = GlmSpec(analysis, step).design
     estimates = {row["term"]: float(row["estimate"]) for row in result["coefficients"]}
+    # The model has seen each reference level, and each level that has a coefficient.
     seen = {name: {design.levels[name].index(level)} for name, level in result["references"].items()}
     for name, parts in zip(design.names, design.parameters, strict=True):
         for part in parts:
@@ -35,7 +36,7 @@ def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> di
     }
 
 
-def prediction(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> KnownResult:
+def build_predictor(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> KnownResult:
     """Returns the expected response. It is missing where the model does not apply: for a missing predictor, a level
     that the model has not seen, a logarithm that does not exist, or a silo without an intercept."""
     model = GlmSpec(*step_of(ctx, index, Glm))
@@ -44,14 +45,14 @@ def prediction(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> K
     slopes = coefficients[1:]
     centers = np.zeros(len(coefficients) - 1)
     if model.step.adjust_for_silo:
-        own = surveyed(ctx, index, model)
-        if not own["silos"]:
+        survey = survey_glm(ctx, index, model)
+        if not survey["silos"]:
             return KnownResult((), lambda _, rows: np.full(rows, np.nan))
-        centers = own["total"] / own["rows"]
-        intercept = own_intercept(ctx, model, own, slopes, centers)
+        centers = survey["total"] / survey["rows"]
+        intercept = fit_silo_intercept(ctx, model, survey, slopes, centers)
     factors = [*parse_formula(model.step.formula).factors, *filter(None, [model.offset])]
 
-    def predicted(batch: Batch, rows: int) -> Floats:
+    def predict(batch: Batch, rows: int) -> Floats:
         applies = np.ones(rows, np.bool_)
         for factor in factors:
             values = batch[factor.column]
@@ -59,15 +60,17 @@ def prediction(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> K
                 applies &= np.isin(values, fitted["levels"][factor.column])
             else:
                 applies &= values > 0 if factor.function == "log" else ~np.isnan(values)
-        kept = {name: values[applies] for name, values in batch.items()}
-        linear = np.full(int(applies.sum()), intercept) + (evaluated(model.offset, kept) if model.offset else 0)
-        for slope, center, line in zip(slopes, centers, model.design.matrix(kept, len(linear)), strict=True):
+        applicable = {name: values[applies] for name, values in batch.items()}
+        linear = np.full(int(applies.sum()), intercept) + (
+            evaluate_factor(model.offset, applicable) if model.offset else 0
+        )
+        for slope, center, line in zip(slopes, centers, model.design.matrix(applicable, len(linear)), strict=True):
             linear += slope * (line - center)  # unlike a matrix product, this rounds equal rows equally
-        found = np.full(rows, np.nan)
+        expected = np.full(rows, np.nan)
         with np.errstate(over="ignore"):
-            found[applies] = FAMILIES[model.family].mean(linear)
-        if not np.isfinite(found[applies]).all():
+            expected[applies] = FAMILIES[model.family].mean(linear)
+        if not np.isfinite(expected[applies]).all():
             raise Refusal("NotComputable", f"predict({model.step.name}): a number that is too large")
-        return found
+        return expected
 
-    return KnownResult(model.step.predictors, predicted)
+    return KnownResult(model.step.predictors, predict)

@@ -19,23 +19,23 @@ from umbel.manifest.thresholds import rules_on_sum, silo_minimum
 from umbel.sdk.questions import ProgramError, QuestionContext
 
 
-def rows_needed(design: Design, least: int, *, intercept: bool) -> int:
+def rows_needed(design: Design, min_count: int, *, intercept: bool) -> int:
     """Returns the fewest complete rows that a model needs: in each silo, or in the sum if the rules apply to that."""
-    return max(least, ROWS_PER_PARAMETER * (len(design.parameters) + intercept))
+    return max(min_count, ROWS_PER_PARAMETER * (len(design.parameters) + intercept))
 
 
-def is_complete(batch: Batch, positive: str | None) -> NDArray[np.bool_]:
+def is_complete(batch: Batch, weights: str | None) -> NDArray[np.bool_]:
     kept = np.logical_and.reduce([~np.isnan(values) for values in batch.values()])
-    return np.asarray(kept & (batch[positive] != 0) if positive else kept)
+    return np.asarray(kept & (batch[weights] != 0) if weights else kept)
 
 
-def complete(batches: Iterator[Batch], positive: str | None = None) -> Iterator[tuple[Batch, int, int]]:
+def drop_incomplete_rows(batches: Iterator[Batch], weights: str | None = None) -> Iterator[tuple[Batch, int, int]]:
     """Yields the rows without missing values, their number, and how many others there were.
 
-    ``positive``: a column of weights, whose 0 drops a row too.
+    ``weights``: the column of weights, whose 0 drops a row too.
     """
     for batch in batches:
-        kept = is_complete(batch, positive)
+        kept = is_complete(batch, weights)
         rows = int(kept.sum())
         yield batch if kept.all() else {name: values[kept] for name, values in batch.items()}, rows, len(kept) - rows
 
@@ -50,22 +50,21 @@ class ModelSums:
         self._design = design
         width = len(design.parameters)
         self._variation = TermVariation(width)
-        self._heads = Headcount()
+        self._headcount = Headcount()
         self.sums: dict[str, Any] = {
             "rows": 0,
             "dropped": 0,
             **{name: np.zeros(width) for name in ("total", "magnitude")},
             **{name: np.zeros(width, np.int64) for name in ("zeros", "ones")},
-            **{
-                f"cells{at}": np.zeros(design.shape(crossing), np.int64) for at, crossing in enumerate(design.crossings)
-            },
-            **dict.fromkeys(further, 0.0),
         }
+        for number, crossing in enumerate(design.crossings):
+            self.sums[f"cells{number}"] = np.zeros(design.shape(crossing), np.int64)
+        self.sums |= dict.fromkeys(further, 0.0)
 
     def add(self, batch: Batch, rows: int, dropped: int, **further: float) -> None:
         matrix = self._design.matrix(batch, rows)
         self._variation.add(matrix)
-        self._heads.add(batch)
+        self._headcount.add(batch)
         terms = {"rows": rows, "dropped": dropped, "total": matrix.sum(axis=1), "magnitude": abs(matrix).sum(axis=1)}
         terms |= {"zeros": (matrix == 0).sum(axis=1), "ones": (matrix == 1).sum(axis=1)}
         for number, crossing in enumerate(self._design.crossings):
@@ -87,7 +86,7 @@ class ModelSums:
             compares = bool(sums.get("events", True))  # a Cox model compares rows only at events
             sums |= {name: counts * compares for name, counts in self._variation.answer().items()}
         needed = silo_minimum(ctx, rows_needed(self._design, ctx.min_examples, intercept=intercept))
-        if self._heads.counts[PERSONS] < needed or not informative:
+        if self._headcount.counts[PERSONS] < needed or not informative:
             return {"silos": 0} | {name: value * 0 for name, value in sums.items()}
         return {"silos": 1} | sums
 
@@ -135,40 +134,64 @@ class FittedModel:
     parameters: Parameters
 
 
-def parameters_of(design: Design, found: Mapping[str, Any], least: int, *, rounded: bool = False) -> Parameters:
+def choose_parameters(
+    design: Design, survey: Mapping[str, Any], min_count: int, *, rounded: bool = False
+) -> Parameters:
     """Leaves out levels that no row has. Raises ProgramError if a coefficient would describe too few rows.
 
     ``rounded`` results hide such a coefficient instead.
     """
+    min_count = 1 if rounded else min_count
+    present = _find_present_levels(design, survey, min_count)
+    _check_indicators(design, survey, min_count)
+    active = np.ones(len(design.parameters), bool)
+    references = {}
+    for index, parts in enumerate(design.parameters):
+        for part in parts:
+            column = part.factor.column
+            if column not in present:  # it is numeric
+                continue
+            levels = present[column]
+            if part.contrast:  # the first level that occurs is the reference, and has no parameter
+                references[column] = design.levels[column][levels[0]]
+                levels = levels[1:]
+            active[index] &= part.index in levels
+    if "apart" in survey and not rounded:
+        check_variation(survey, active, design.names, min_count)
+    rows = int(survey["rows"])
+    has_power = [any(part.factor.function == "power" for part in parts) for parts in design.parameters]
+    return Parameters(
+        active=active,
+        names=[name for name, is_active in zip(design.names, active, strict=True) if is_active],
+        means=survey["total"][active] / rows,
+        magnitudes=survey["magnitude"][active] / rows,
+        references=references,
+        powers=np.array(has_power, bool)[active],
+    )
+
+
+def _find_present_levels(design: Design, survey: Mapping[str, Any], min_count: int) -> dict[str, list[int]]:
+    """Returns the levels that occur in each categorical column. Raises ProgramError for a small cell, or one level."""
     present = {}
-    least = 1 if rounded else least
     for number, crossing in enumerate(design.crossings):
-        cells = found[f"cells{number}"]
-        for cell in np.argwhere(small(cells, least)):
-            rare = " and ".join(f"{name} = {design.levels[name][at]}" for name, at in zip(crossing, cell, strict=True))
+        cells = survey[f"cells{number}"]
+        for cell in np.argwhere(small(cells, min_count)):
+            levels = zip(crossing, cell, strict=True)
+            rare = " and ".join(f"{name} = {design.levels[name][level]}" for name, level in levels)
             remedy = "leave them out with `where`, or join levels with `other` or `above`"
-            raise ProgramError(f"fewer than {least} rows have {rare}, and the model would reveal them; {remedy}")
+            raise ProgramError(f"fewer than {min_count} rows have {rare}, and the model would reveal them; {remedy}")
         if len(crossing) == 1:
             present[crossing[0]] = np.flatnonzero(cells).tolist()
             if np.count_nonzero(cells) == 1:
                 raise ProgramError(f"{crossing[0]} has the same level in all rows; remove it from the formula")
-    rows = int(found["rows"])
-    zeros = found["zeros"]
-    for at in np.flatnonzero(small(rows - zeros, least) | (small(zeros, least) & (zeros + found["ones"] == rows))):
-        fault = f"{design.names[at]} sets fewer than {least} rows apart, and its coefficient would reveal them"
+    return present
+
+
+def _check_indicators(design: Design, survey: Mapping[str, Any], min_count: int) -> None:
+    """Raises ProgramError if a parameter is 0 in all but a few rows, or has only zeros and ones, and few zeros."""
+    rows = int(survey["rows"])
+    zeros = survey["zeros"]
+    is_binary = zeros + survey["ones"] == rows
+    for index in np.flatnonzero(small(rows - zeros, min_count) | (is_binary & small(zeros, min_count))):
+        fault = f"{design.names[index]} sets fewer than {min_count} rows apart, and its coefficient would reveal them"
         raise ProgramError(f"{fault}; remove it from the formula")
-    parts = [[part for part in parameter if part.factor.column in present] for parameter in design.parameters]
-    active = np.array(
-        [all(part.index in present[part.factor.column][part.contrast :] for part in own) for own in parts], bool
-    )
-    if "apart" in found and not rounded:
-        check_variation(found, active, design.names, least)
-    compared = [part.factor.column for own in parts for part in own if part.contrast]
-    return Parameters(
-        active,
-        [name for name, kept in zip(design.names, active, strict=True) if kept],
-        found["total"][active] / rows,
-        found["magnitude"][active] / rows,
-        {name: design.levels[name][present[name][0]] for name in compared},
-        np.array([any(part.factor.function == "power" for part in own) for own in design.parameters], bool)[active],
-    )

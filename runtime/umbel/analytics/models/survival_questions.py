@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from umbel.analytics.grid import snapped
 from umbel.analytics.models import efron
 from umbel.analytics.models.design import Design
-from umbel.analytics.models.survey import ModelSums, complete
+from umbel.analytics.models.survey import ModelSums, drop_incomplete_rows
 from umbel.analytics.persons import PERSONS, Headcount
 from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Survival
@@ -36,7 +36,7 @@ def batches_of(
     ctx: QuestionContext, analysis: Analysis, step: Survival, further: Sequence[str], weights: str | None = None
 ) -> Iterator[tuple[Batch, int, int]]:
     names = [step.time, step.event, *further, *filter(None, [weights])]
-    for batch, rows, dropped in complete(select_batches(ctx, analysis, step, names), weights):
+    for batch, rows, dropped in drop_incomplete_rows(select_batches(ctx, analysis, step, names), weights):
         if weights and (batch[weights] < 0).any():
             raise Refusal("NegativeWeight", f"{weights} must not be below 0")
         if (batch[step.time] < 0).any():
@@ -59,7 +59,7 @@ def weights_of(step: Survival, batch: Batch) -> Floats:
     return batch[step.weights] if step.weights else np.ones_like(batch[step.time])
 
 
-def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
+def survey_cox(ctx: QuestionContext, index: int) -> dict[str, Any]:
     analysis, step = step_of(ctx, index, Survival)
     if ("cox", index) not in ctx.cache:
         design = design_of(analysis, step)
@@ -82,19 +82,29 @@ def moments_of(times: Floats, unit: float) -> Floats:
     return np.ceil(times / unit * (1 - TIME_NOISE))
 
 
-def _tied(times: Floats) -> Floats:
+def _merge_ties(times: Floats) -> Floats:
     """Returns sorted times, with one value for those that differ only by floating-point error."""
     is_new = np.diff(times, prepend=-np.inf) > TIME_NOISE * times
     return np.maximum.accumulate(np.where(is_new, times, 0))
 
 
-def cox_rows(ctx: QuestionContext, index: int) -> tuple[Floats, Floats, Floats, Floats | None, Floats]:
-    """Returns the times, events, weights, persons and centered design of a Cox model's rows, in the order of time."""
+class CoxRows(NamedTuple):
+    """A silo's rows in a Cox model, in the order of time. ``matrix`` is the centered design."""
+
+    times: Floats
+    events: Floats
+    weights: Floats
+    persons: Floats | None
+    matrix: Floats
+
+
+def cox_rows(ctx: QuestionContext, index: int) -> CoxRows:
     analysis, step = step_of(ctx, index, Survival)
     design = design_of(analysis, step)
-    survey = cox_surveyed(ctx, index)
+    survey = survey_cox(ctx, index)
     has_persons = table_of(ctx).settings.person
     names = [step.time, step.event, *([PERSON] if has_persons else [])]
+    # One array, so that one sort orders them all. Its lines: weight, time, event, any person, and the design.
     table = np.hstack(
         [
             np.vstack([weights_of(step, batch), *(batch[name] for name in names), design.matrix(batch, rows)])
@@ -104,7 +114,8 @@ def cox_rows(ctx: QuestionContext, index: int) -> tuple[Floats, Floats, Floats, 
     table = table[:, np.argsort(table[1], kind="stable")]
     matrix = table[1 + len(names) :]
     matrix -= (survey["total"] / survey["rows"])[:, None]
-    return _tied(table[1]), table[2], table[0], table[3] if has_persons else None, matrix
+    weights, times, events = table[:3]
+    return CoxRows(_merge_ties(times), events, weights, table[3] if has_persons else None, matrix)
 
 
 class SurvivalQuestions:
@@ -112,17 +123,17 @@ class SurvivalQuestions:
 
     @question
     def survival_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        analysis, own = step_of(ctx, step, Survival)
+        analysis, settings = step_of(ctx, step, Survival)
         total = 0
         left_out = 0
         time = 0.0
-        heads = Headcount()
-        for batch, rows, dropped in curve_batches(ctx, analysis, own):
-            total = total + rows
-            left_out = left_out + dropped
-            time = time + batch[own.time].sum()
-            heads.add(batch)
-        enough = bool(heads.counts[PERSONS] >= silo_minimum(ctx))
+        headcount = Headcount()
+        for batch, rows, dropped in curve_batches(ctx, analysis, settings):
+            total += rows
+            left_out += dropped
+            time += batch[settings.time].sum()
+            headcount.add(batch)
+        enough = bool(headcount.counts[PERSONS] >= silo_minimum(ctx))
         return {"silos": enough, "rows": total * enough, "dropped": left_out * enough, "time": time * enough}
 
     @question
@@ -131,27 +142,32 @@ class SurvivalQuestions:
 
         Only a step that was approved with `resolution` has further pages, and tells whether any time was rounded.
         """
-        analysis, own = step_of(ctx, step, Survival)
-        if page not in range(pages_of(own, interval)):
+        analysis, settings = step_of(ctx, step, Survival)
+        if page not in range(pages_of(settings, interval)):
             raise Refusal("OffGrid", "the step's grid does not have this page")
-        heads = Headcount()
+        headcount = Headcount()
         rounded = False
-        groups = len(analysis.columns[own.by].categories) if own.by else 1
+        groups = len(analysis.columns[settings.by].categories) if settings.by else 1
         counts = np.zeros((groups, 2, MAX_INTERVALS + 2), np.int64)
-        for batch, rows, _ in curve_batches(ctx, analysis, own):
-            units = batch[own.time] / interval
-            moments = moments_of(batch[own.time], interval)
+        for batch, rows, _ in curve_batches(ctx, analysis, settings):
+            units = batch[settings.time] / interval
+            moments = moments_of(batch[settings.time], interval)
             rounded |= bool((moments > units * (1 + TIME_NOISE)).any())
+            # Counted from the page's start. The rows of earlier pages are below 0, and add nothing.
             times = moments - page * (MAX_INTERVALS + 1)
-            cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times.clip(0, MAX_INTERVALS + 1)
+            cells = (
+                batch[settings.by] if settings.by else np.zeros(rows),
+                batch[settings.event],
+                times.clip(0, MAX_INTERVALS + 1),
+            )
             np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), times >= 0)
-            heads.add(batch)
-        enough = bool(heads.counts[PERSONS] >= silo_minimum(ctx))
-        return {"counts": counts * enough} | ({"rounded": rounded and enough} if own.resolution else {})
+            headcount.add(batch)
+        enough = bool(headcount.counts[PERSONS] >= silo_minimum(ctx))
+        return {"counts": counts * enough} | ({"rounded": rounded and enough} if settings.resolution else {})
 
     @question
     def cox_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        return cox_surveyed(ctx, step)
+        return survey_cox(ctx, step)
 
     @question
     def cox_derivatives(
@@ -165,16 +181,16 @@ class SurvivalQuestions:
         trend: bool = False,
     ) -> dict[str, Any]:
         """The partial likelihood and its derivatives. Each silo is one stratum, so no risk set leaves it."""
-        analysis, own = step_of(ctx, step, Survival)
+        analysis, settings = step_of(ctx, step, Survival)
         if (clustered or trend) and not is_rounded(ctx):
             raise Refusal(
                 "NotApproved", "only rounded results have clustered errors, or a test of proportional hazards"
             )
-        width = len(design_of(analysis, own).parameters)
-        robust = own.has_robust_errors or clustered
+        width = len(design_of(analysis, settings).parameters)
+        robust = settings.has_robust_errors or clustered
         coefficients = check_array(coefficients, (width,))
-        if not cox_surveyed(ctx, step)["events"]:
-            return efron.constant(width, 0.0, robust=robust, trend=trend)
+        if not survey_cox(ctx, step)["events"]:
+            return efron.flat_answer(width, 0.0, robust=robust, trend=trend)
         times, events, weights, persons, matrix = cox_rows(ctx, step)
         matrix = matrix if basis is None else check_array(basis, (width, width)) @ matrix
         clusters = persons if clustered else None

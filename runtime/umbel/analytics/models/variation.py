@@ -35,28 +35,31 @@ class TermVariation:
             values = sign * matrix
             lowest = np.minimum(ends, values.min(axis=1, initial=np.inf))
             bound = lowest + ROUNDING * abs(lowest)
+            # The earlier count still holds only if this batch has no lower value.
             counts[:] = counts * (ends <= bound) + (values <= bound[:, None]).sum(axis=1)
             ends[:] = lowest
 
     def answer(self) -> dict[str, Any]:
+        """``apart`` counts the rows above each term's minimum, and those below its maximum."""
         apart = self._rows - self._at_ends
         varies = apart.any(axis=0).astype(np.int64)
         return {"varyingSilos": varies, "varyingRows": varies * self._rows, "apart": apart}
 
 
-def check_variation(found: Mapping[str, Any], active: Mask, names: Sequence[str], least: int) -> None:
-    """Raises ProgramError if a term rests on too few rows. ``found`` is the sum of the silos' `TermVariation`.
+def check_variation(sums: Mapping[str, Any], active: Mask, names: Sequence[str], min_count: int) -> None:
+    """Raises ProgramError if a term rests on too few rows. ``sums`` is the sum of the silos' `TermVariation`.
 
     A term that varies nowhere passes, since the fit reports it as collinear.
     """
     remedy = "only silos in which a term varies count for it, so remove the term, or join levels"
-    for at in np.flatnonzero(small(found["apart"], least).any(axis=0) & active).tolist():
-        raise ProgramError(f"{names[at]} sets fewer than {least} rows apart from the others of their silos; {remedy}")
+    for term in np.flatnonzero(small(sums["apart"], min_count).any(axis=0) & active).tolist():
+        fault = f"{names[term]} sets fewer than {min_count} rows apart from the others of their silos"
+        raise ProgramError(f"{fault}; {remedy}")
     # Each silo's own baseline uses up one row. Terms may vary in the same silos, so each needs enough rows for itself
     # and for all terms that have fewer.
-    spare = found["varyingRows"] - found["varyingSilos"]
-    terms = sorted(np.flatnonzero(active & (spare > 0)).tolist(), key=lambda at: spare[at])
-    for number, at in enumerate(terms, 1):
-        if spare[at] < ROWS_PER_PARAMETER * number:
-            fault = f"the silos in which {names[at]} varies have fewer than {ROWS_PER_PARAMETER} rows per parameter"
+    spare = sums["varyingRows"] - sums["varyingSilos"]
+    terms = sorted(np.flatnonzero(active & (spare > 0)).tolist(), key=lambda term: spare[term])
+    for number, term in enumerate(terms, 1):
+        if spare[term] < ROWS_PER_PARAMETER * number:
+            fault = f"the silos in which {names[term]} varies have fewer than {ROWS_PER_PARAMETER} rows per parameter"
             raise ProgramError(f"TooManyParameters: {fault}; {remedy}")

@@ -21,7 +21,7 @@ DROPPED = 1
 def rounded_basis(
     silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any], needed: int = 0
 ) -> dict[str, Any]:
-    """Is `umbel.analytics.basis.summarize_basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
+    """Is `summarize_basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
     used = found["used"]
     count = int(found["silos"])
     least = ctx.min_examples

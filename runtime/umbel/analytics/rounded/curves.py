@@ -26,7 +26,7 @@ from umbel.analytics.models.curves import (
     product_limit,
     tabled_moments,
 )
-from umbel.analytics.models.survival import about_curves, counted, log_rank
+from umbel.analytics.models.survival import about_curves, count_by_time, log_rank
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.models import cox
 from umbel.analytics.rounded.numbers import (
@@ -52,7 +52,7 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     least = ctx.min_examples
     result = rounded_basis(silos, ctx, index, heads)
     repeats = has_repeats(heads)
-    grid, counts = counted(silos, index, step, silos.sum("survival_rows", step=index), least)
+    grid, counts = count_by_time(silos, index, step, silos.sum("survival_rows", step=index), least)
     if repeats:
         persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
     else:

@@ -10,13 +10,13 @@ import numpy as np
 
 from umbel.analytics.leverage.check import ModelCheck
 from umbel.analytics.models.design import Design
-from umbel.analytics.models.fit import fit_of
-from umbel.analytics.models.glm import center_of, check_response, fitted
+from umbel.analytics.models.fit import measure_fit
+from umbel.analytics.models.glm import center_of, check_response, fit_glm
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.models.prediction import FITTED, fitted_model
-from umbel.analytics.models.survey import parameters_of, rows_needed
-from umbel.analytics.models.survival import check_events, fitted_cox
+from umbel.analytics.models.survey import choose_parameters, rows_needed
+from umbel.analytics.models.survival import check_events, fit_cox
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.models.variation import check_variation
 from umbel.analytics.persons import PERSONS, ROWS
@@ -47,10 +47,10 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, least)
     terms = _Terms(model.design, survey, headcounts, least, model.family)
     clusters = int(persons[ANY]) if has_repeats(headcounts) else 0
-    exact = fitted(silos, index, model, survey, terms.parameters, terms.hidden, clusters)
+    exact = fit_glm(silos, index, model, survey, terms.parameters, terms.hidden, clusters)
     terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
     unrounded = {"rows": int(survey["rows"]), "silos": result["silos"]} | exact.result
-    fit = fit_of(silos, index, model, unrounded, center_of(survey), least)
+    fit = measure_fit(silos, index, model, unrounded, center_of(survey), least)
     result |= terms.rounded(exact.result) | {"clustered": bool(clusters)}
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
     deviation = math.sqrt(result["dispersion"])
@@ -68,7 +68,7 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     terms = _Terms(design, survey, headcounts, least, "Cox")
     clustered = has_repeats(headcounts)
     trend = not (clustered or step.has_robust_errors or step.weights)  # the test assumes independent rows
-    exact = fitted_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
+    exact = fit_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
     terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
     result |= terms.rounded(exact.result)
@@ -115,7 +115,7 @@ class _Terms:
         self._survey = survey
         self._headcounts = headcounts
         self._family = family
-        self.parameters = parameters_of(design, survey, least, rounded=True)
+        self.parameters = choose_parameters(design, survey, least, rounded=True)
         self.overall = self._fewest(headcounts["outcomes"][PERSONS])
         places = {INTERCEPT: None} | {name: at for at, name in enumerate(design.names)}
         self._persons = {

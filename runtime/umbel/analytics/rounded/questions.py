@@ -69,12 +69,12 @@ class RoundedQuestions:
             model = GlmSpec(analysis, own)
             design = model.design
             names = model.columns
-            survey = glm_questions.surveyed(ctx, step, model)
+            survey = glm_questions.survey_glm(ctx, step, model)
             batches = ((batch, rows, model.outcomes(batch)[0]) for batch, rows, _ in model.batches(ctx))
         else:
             assert isinstance(own, Survival)
             design = survival_questions.design_of(analysis, own)
-            survey = survival_questions.cox_surveyed(ctx, step)
+            survey = survival_questions.survey_cox(ctx, step)
             names = [own.time, own.event, *design.columns]
             rows_of = survival_questions.cox_batches(ctx, analysis, own)
             batches = ((batch, rows, batch[own.event]) for batch, rows, _ in rows_of)
