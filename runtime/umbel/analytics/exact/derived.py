@@ -228,7 +228,7 @@ def _revealing(silos: Silos, sums: Sequence[PublishedSum], least: int) -> list[P
         measures = [measure @ chosen for measure in measures]
         return silos.sum("derived_leverages", **payload, basis=basis @ chosen, measures=measures)
 
-    few = span.exposure(ask, span.orthonormal(pairs), least).few
+    few = span.find_exposure(ask, span.orthonormal(pairs), least).few
     # The squares double the directions in each group, which must not double the rows that a group needs.
     if few is None or (squares and ask(few, [few])["aside"] >= least):
         return []

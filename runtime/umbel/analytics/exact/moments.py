@@ -108,7 +108,7 @@ def differ_by_few(
         return silos.sum("set_leverages", sets=sets, basis=basis, measures=list(measures))
 
     pairs = silos.sum("set_products", sets=sets, basis=np.eye(width))["products"]
-    return span.exposure(ask, span.orthonormal(pairs), least).few is not None
+    return span.find_exposure(ask, span.orthonormal(pairs), least).few is not None
 
 
 def row_sets(analysis: Analysis, index: int) -> Iterator[RowSets]:

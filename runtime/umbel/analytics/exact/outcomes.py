@@ -20,7 +20,7 @@ class OutcomeCheck(ModelCheck):
     def outcome(self, response: str) -> None:
         """Checks the response. If it has two values, the model publishes counts: those of each outcome at each level,
         and at each value of a column with two values."""
-        least = self._least
+        least = self._min_count
         last = len(self._names) - 1
         if least == 1:
             return
@@ -42,7 +42,7 @@ class OutcomeCheck(ModelCheck):
     def events(self, event: str) -> None:
         """Checks the events of a Cox model. The variance of a level's coefficient is close to 1 over its number of
         events if they are few, so it gives that count. It does not give the count of censored rows."""
-        if self._least == 1:
+        if self._min_count == 1:
             return
         binary = _with_two_values(self._products(POOLED, self._columns[:-1]))
         if not binary:
@@ -52,7 +52,7 @@ class OutcomeCheck(ModelCheck):
         sums = self._silos.sum("event_products", step=self._index, centres=self._centers, basis=self._columns[columns])
         found, terms = self._exposure(ABOVE, columns, sums["products"])
         if found.few is not None:
-            fault = f"one outcome of {event} has fewer than {self._least} rows at a level of {terms}"
+            fault = f"one outcome of {event} has fewer than {self._min_count} rows at a level of {terms}"
             raise ProgramError(f"{fault}, and the Cox model would reveal them; join levels, or remove the term")
 
 

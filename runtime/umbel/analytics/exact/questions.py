@@ -13,8 +13,8 @@ from umbel.analytics.exact.derived import ALL_CELLS, PRESENCE, SQUARES, VALUES
 from umbel.analytics.exact.moments import row_sets
 from umbel.analytics.leverage import span
 from umbel.analytics.leverage.questions import (
-    checked_basis,
-    secret_leverages,
+    answer_leverages,
+    check_basis,
 )
 from umbel.analytics.models import glm_questions
 from umbel.analytics.models.design import evaluate_factor
@@ -147,20 +147,20 @@ class DisclosureQuestions:
     @question
     def cell_products(self, ctx: QuestionContext, *, steps: list[int], column: str, basis: Floats) -> dict[str, Any]:
         matrix = _CellMatrix(ctx, steps, column)
-        return span.products(matrix, checked_basis(basis, matrix.width))
+        return span.sum_products(matrix, check_basis(basis, matrix.width))
 
     @question
     def cell_leverages(
         self, ctx: QuestionContext, *, steps: list[int], column: str, basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, _CellMatrix(ctx, steps, column), basis, measures)
+        return answer_leverages(ctx, _CellMatrix(ctx, steps, column), basis, measures)
 
     @question
     def derived_products(
         self, ctx: QuestionContext, *, vectors: list[list[Any]], centers: Floats, basis: Floats
     ) -> dict[str, Any]:
         matrix = _SumMatrix(ctx, vectors, centers)
-        return span.products(matrix, checked_basis(basis, matrix.width))
+        return span.sum_products(matrix, check_basis(basis, matrix.width))
 
     @question
     def square_products(
@@ -173,15 +173,15 @@ class DisclosureQuestions:
     def derived_leverages(
         self, ctx: QuestionContext, *, vectors: list[list[Any]], centers: Floats, basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, _SumMatrix(ctx, vectors, centers), basis, measures)
+        return answer_leverages(ctx, _SumMatrix(ctx, vectors, centers), basis, measures)
 
     @question
     def set_products(self, ctx: QuestionContext, *, sets: list[list[Any]], basis: Floats) -> dict[str, Any]:
         matrix = _SetMatrix(ctx, sets)
-        return span.products(matrix, checked_basis(basis, matrix.width))
+        return span.sum_products(matrix, check_basis(basis, matrix.width))
 
     @question
     def set_leverages(
         self, ctx: QuestionContext, *, sets: list[list[Any]], basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, _SetMatrix(ctx, sets), basis, measures)
+        return answer_leverages(ctx, _SetMatrix(ctx, sets), basis, measures)

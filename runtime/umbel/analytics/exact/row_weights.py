@@ -12,7 +12,7 @@ from umbel.analytics.exact.publications import WeightedSums, declared
 from umbel.analytics.exact.questions import BLOCK_ROWS
 from umbel.analytics.exact.recodings import follows_from, sources_of
 from umbel.analytics.leverage import span
-from umbel.analytics.leverage.questions import checked_basis, secret_leverages
+from umbel.analytics.leverage.questions import answer_leverages, check_basis
 from umbel.analytics.models.glm_questions import GlmSpec, survey_glm
 from umbel.analytics.models.survival_questions import survey_cox
 from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter, step_of
@@ -152,10 +152,10 @@ class UnionQuestions:
     @question
     def union_products(self, ctx: QuestionContext, *, parts: list[list[Any]], basis: Floats) -> dict[str, Any]:
         matrix = _WeightMatrix(ctx, parts)
-        return {"products": span.products(matrix, checked_basis(basis, matrix.width))["products"]}
+        return {"products": span.sum_products(matrix, check_basis(basis, matrix.width))["products"]}
 
     @question
     def union_leverages(
         self, ctx: QuestionContext, *, parts: list[list[Any]], basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, _WeightMatrix(ctx, parts), basis, measures)
+        return answer_leverages(ctx, _WeightMatrix(ctx, parts), basis, measures)

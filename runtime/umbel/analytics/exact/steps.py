@@ -123,7 +123,9 @@ def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least:
         )
 
     shown = block_diag(*sets.values())
-    few = span.exposure(ask, span.orthonormal(silos.sum("cell_products", **place, basis=shown)["products"]), least).few
+    few = span.find_exposure(
+        ask, span.orthonormal(silos.sum("cell_products", **place, basis=shown)["products"]), least
+    ).few
     return few is not None
 
 

@@ -140,7 +140,7 @@ def _revealing(silos: Silos, lines: Shown, least: int) -> list[WeightedSums]:
         measures = [measure @ chosen for measure in measures]
         return silos.sum("union_leverages", parts=keys, basis=basis @ chosen, measures=measures)
 
-    few = span.exposure(ask, span.orthonormal(pairs), least).few
+    few = span.find_exposure(ask, span.orthonormal(pairs), least).few
     if few is None:
         return []
     owners = np.repeat(np.arange(len(lines)), [len(own) for own in lines.values()])

@@ -24,16 +24,16 @@ FITTED, POOLED, WEIGHTED, ABOVE, BELOW = VIEWS
 class ModelCheck:
     """The disclosure checks of one fitted model.
 
-    A check that fails raises ProgramError. If ``least`` is 1, the job allows single rows to show, and nothing is
+    A check that fails raises ProgramError. If ``min_count`` is 1, the job allows single rows to show, and nothing is
     checked. ``response`` is the mean of the response and any measure of its magnitude.
     """
 
     def __init__(
-        self, silos: Silos, index: int, parameters: Parameters, least: int, response: tuple[float, float] = (0, 1)
+        self, silos: Silos, index: int, parameters: Parameters, min_count: int, response: tuple[float, float] = (0, 1)
     ) -> None:
         self._silos = silos
         self._index = index
-        self._least = least
+        self._min_count = min_count
         self._names = ["", *parameters.names, ""]
         used = np.array([True, *parameters.active, True])
         self._centers = np.zeros(len(used))
@@ -45,17 +45,17 @@ class ModelCheck:
 
     def terms(self, *, weighted: bool = False, hidden: Collection[str] = (), persons: bool = False) -> None:
         """Checks the right side of the formula, without ``hidden`` terms. With ``persons``, one can have many rows."""
-        if self._least == 1:
+        if self._min_count == 1:
             return
-        columns = [at for at, name in enumerate(self._names[:-1]) if name not in hidden]
-        found, terms = self._exposure(FITTED, columns)
-        if found.few is not None:
-            fault = f"fewer than {self._least} rows are set apart by {terms}, and the model would reveal them"
+        columns = [index for index, name in enumerate(self._names[:-1]) if name not in hidden]
+        exposure, terms = self._exposure(FITTED, columns)
+        if exposure.few is not None:
+            fault = f"fewer than {self._min_count} rows are set apart by {terms}, and the model would reveal them"
             raise ProgramError(f"{fault}; remove a term, or leave these rows out with `where`")
-        lone = found.lone or (weighted and self._exposure(WEIGHTED, columns)[0].lone)
-        if lone or (
-            persons and any(self._has_lone_person(view, columns) for view in (FITTED, WEIGHTED)[: 1 + weighted])
-        ):
+        # A large weight can give a row a leverage that its values alone do not.
+        lone = exposure.lone or (weighted and self._exposure(WEIGHTED, columns)[0].lone)
+        views = (FITTED, WEIGHTED) if weighted else (FITTED,)
+        if lone or (persons and any(self._has_lone_person(view, columns) for view in views)):
             who = "row" if lone else "person"
             fault = f"a {who} has a leverage of {span.NEAR_ONE} or more, so the model would reveal its outcome"
             remedy = "declare a code as `missing`, take a logarithm, or leave extreme values out with `where`"
@@ -75,16 +75,18 @@ class ModelCheck:
         """Returns what these columns set apart, and the terms that do it. ``pairs``: their products, if known."""
 
         def ask(basis: Floats, measures: Sequence[Floats]) -> Mapping[str, Any]:
-            place = {"step": self._index, "view": view, "centres": self._centers}
+            payload = {"step": self._index, "view": view, "centres": self._centers}
             return self._silos.sum(
-                "model_leverages", **place, basis=basis @ chosen, measures=[measure @ chosen for measure in measures]
+                "model_leverages", **payload, basis=basis @ chosen, measures=[measure @ chosen for measure in measures]
             )
 
         chosen = self._columns[list(columns)]
         pairs = self._products(view, chosen)["products"] if pairs is None else pairs
-        found = span.exposure(ask, span.orthonormal(pairs), self._least)
-        if found.few is None:
-            return found, ""
-        shares = np.linalg.norm(found.few, axis=0) * np.sqrt(np.diag(pairs))
-        names = [self._names[at] for at, share in zip(columns, shares, strict=True) if share > 1e-3 * shares.max()]
-        return found, ", ".join(filter(None, names)) or "the formula"
+        exposure = span.find_exposure(ask, span.orthonormal(pairs), self._min_count)
+        if exposure.few is None:
+            return exposure, ""
+        # Name the columns that take part in the revealing directions. The constant and the response have no name.
+        shares = np.linalg.norm(exposure.few, axis=0) * np.sqrt(np.diag(pairs))
+        involved = [index for index, share in zip(columns, shares, strict=True) if share > 1e-3 * shares.max()]
+        names = [self._names[index] for index in involved]
+        return exposure, ", ".join(filter(None, names)) or "the formula"

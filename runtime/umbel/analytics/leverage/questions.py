@@ -46,15 +46,15 @@ class ModelMatrix:
             model = GlmSpec(self._analysis, self._step)
             self._design = model.design
             self._survey = glm_questions.survey_glm(ctx, index, model)
-            within = self._step.adjust_for_silo
+            within_silo = self._step.adjust_for_silo
         else:
             self._design = survival_questions.design_of(self._analysis, self._step)
             self._survey = survival_questions.survey_cox(ctx, index)
-            within = True
+            within_silo = True
         self.width = len(self._design.parameters) + 2
-        self.stratum = int(self._survey["rows"]) if within and view == FITTED else 0
+        self.stratum = int(self._survey["rows"]) if within_silo and view == FITTED else 0
         self._centers = check_array(centers, (self.width,))
-        if self.stratum:
+        if self.stratum:  # its own intercept takes the constant and the silo's means out of the columns
             self._centers[:-1] = 1, *(self._survey["total"] / self.stratum)
 
     def __iter__(self) -> Iterator[Floats]:
@@ -82,25 +82,25 @@ class ModelMatrix:
                 yield batch, batch[step.event], survival_questions.weights_of(step, batch)
 
 
-def checked_basis(values: object, width: int) -> Floats:
-    """Raises Refusal."""
+def check_basis(values: object, width: int) -> Floats:
+    """Returns a payload's basis, which may have any number of lines. Raises Refusal."""
     lines = len(values) if isinstance(values, np.ndarray) and values.ndim else 0
     return check_array(values, (lines, width))
 
 
-def secret_leverages(
+def answer_leverages(
     ctx: QuestionContext,
     matrix: RowMatrix,
     basis: Floats,
     measures: Sequence[Floats],
 ) -> dict[str, Any]:
-    bases = [checked_basis(given, matrix.width) for given in (basis, *measures)]
+    bases = [check_basis(lines, matrix.width) for lines in (basis, *measures)]
     # The hub lacks the file, so it cannot know the weights. They differ for each question, and not between runs.
     seed = hashlib.sha256(
         b"".join([str(table_of(ctx).digest).encode(), *(lines.tobytes() for lines in bases)])
     ).digest()
     secret = np.random.default_rng(int.from_bytes(seed, "big"))
-    return span.leverages(
+    return span.sum_low_leverage_rows(
         matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum, small_strata=rules_on_sum(ctx)
     )
 
@@ -113,13 +113,13 @@ class LeverageQuestions:
         self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats
     ) -> dict[str, Any]:
         matrix = ModelMatrix(ctx, step, view, centres)
-        return span.products(matrix, checked_basis(basis, matrix.width))
+        return span.sum_products(matrix, check_basis(basis, matrix.width))
 
     @question
     def model_leverages(
         self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, ModelMatrix(ctx, step, view, centres), basis, measures)
+        return answer_leverages(ctx, ModelMatrix(ctx, step, view, centres), basis, measures)
 
     @question
     def event_products(self, ctx: QuestionContext, *, step: int, centres: Floats, basis: Floats) -> dict[str, Any]:

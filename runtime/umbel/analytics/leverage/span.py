@@ -7,6 +7,9 @@ a vector that is 0 in all other rows. That depends on the span alone, and not on
 The search uses leverages. If the span holds the indicator of k rows, each of them has a leverage of 1/k or more. So the
 silos set the rows with a high leverage aside, and sum the products of the others. A direction in which those products
 vanish describes only rows that were set aside.
+
+Take 100 rows and the terms "smoker" (50 rows) and "smoker or diabetic" (53 rows). Their difference is the indicator of
+3 rows, which so have a leverage of at least 1/3. Without these rows the difference is 0 everywhere, and vanishes.
 """
 
 from __future__ import annotations
@@ -22,16 +25,16 @@ from umbel.analytics.rows import Floats
 NEAR_ONE = 0.95  # a row with this leverage all but decides its own fitted value
 DEPENDENT = 1e-12  # an eigenvalue of a correlation matrix that is only rounding
 VANISHED = 1e-9  # likewise, of the products in an orthonormal basis
-HEAVIEST = 2.0  # of the secret weights
+MAX_WEIGHT = 2.0  # of the secret weights
 
-# A basis has one combination of the matrix's columns in each line. Returns the sum of the silos' `leverages`.
+# A basis has one combination of the matrix's columns in each line. Adds up the silos' `sum_low_leverage_rows`.
 Ask = Callable[[Floats, Sequence[Floats]], Mapping[str, Any]]
 
 
 # ---- in a silo. A block is the transposed matrix of some rows.
 
 
-def products(blocks: Iterable[Floats], basis: Floats) -> dict[str, Any]:
+def sum_products(blocks: Iterable[Floats], basis: Floats) -> dict[str, Any]:
     """Sums the products of each pair of the basis's combinations, and the third and fourth powers of each."""
     pairs = np.zeros((len(basis), len(basis)))
     powers = np.zeros((2, len(basis)))
@@ -43,11 +46,11 @@ def products(blocks: Iterable[Floats], basis: Floats) -> dict[str, Any]:
     return {"products": pairs, "powers": powers}
 
 
-def leverages(
+def sum_low_leverage_rows(
     blocks: Iterable[Floats],
     basis: Floats,
     measures: Sequence[Floats],
-    least: int,
+    min_count: int,
     secret: np.random.Generator,
     stratum: int = 0,
     *,
@@ -72,15 +75,16 @@ def leverages(
         leverage = np.max([np.square(measure @ block).sum(axis=0) for measure in measures], axis=0)
         if stratum:
             leverage += np.minimum(leverage, 1 / stratum) if small_strata else 1 / stratum
-        high = leverage >= 1 / (least - 0.5)
-        aside = aside + int(high.sum())
-        lone = lone + int((leverage >= NEAR_ONE).sum())
+        # Above 1 / min_count, and below 1 / (min_count - 1), so that floating point decides no case.
+        high = leverage >= 1 / (min_count - 0.5)
+        aside += int(high.sum())
+        lone += int((leverage >= NEAR_ONE).sum())
         values = basis @ block
-        weights = secret.uniform(1, HEAVIEST, len(high)) * ~high
+        weights = secret.uniform(1, MAX_WEIGHT, len(high)) * ~high
         kept += (values * weights) @ values.T
-        sums = sums + values @ weights
-        total = total + weights.sum()
-    if stratum and total:
+        sums += values @ weights
+        total += weights.sum()
+    if stratum and total:  # center the rows that are kept on their own mean
         kept -= np.outer(sums, sums) / total
     return {"kept": kept, "aside": aside, "lone": lone}
 
@@ -104,46 +108,49 @@ def orthonormal(pairs: Floats) -> Floats:
     """Returns an orthonormal basis of the span of columns with these sums of products."""
     lengths = np.sqrt(np.diag(pairs))
     scale = np.divide(1, lengths, out=np.zeros_like(lengths), where=lengths > 0)
+    # The eigenvectors of the correlations are orthogonal combinations, each with its eigenvalue as its squared length.
     values, vectors = np.linalg.eigh(pairs * np.outer(scale, scale))
-    real = values > DEPENDENT
-    return np.asarray((vectors[:, real] / np.sqrt(values[real])).T * scale)
+    is_independent = values > DEPENDENT
+    return np.asarray((vectors[:, is_independent] / np.sqrt(values[is_independent])).T * scale)
 
 
-def exposure(ask: Ask, basis: Floats, least: int) -> Exposure:
+def find_exposure(ask: Ask, basis: Floats, min_count: int) -> Exposure:
     """Searches the span of the orthonormal ``basis``. This takes one question, unless some rows have high leverage."""
     if not len(basis):
         return Exposure(None, False)
     first = ask(basis, [basis])
-    few = _small_cell(ask, basis, first)
-    return Exposure(_few_unlike_the_rest(ask, basis, first, least) if few is None else few, bool(first["lone"]))
+    few = _find_small_cell(ask, basis, first)
+    return Exposure(_find_few_outliers(ask, basis, first, min_count) if few is None else few, bool(first["lone"]))
 
 
-def _vanishing(found: Mapping[str, Any], basis: Floats) -> Floats:
-    values, vectors = np.linalg.eigh(found["kept"])
+def _find_vanishing(answer: Mapping[str, Any], basis: Floats) -> Floats:
+    """Returns the directions that are 0 in all rows that were not set aside."""
+    values, vectors = np.linalg.eigh(answer["kept"])
     return np.asarray(vectors[:, values < VANISHED].T @ basis)
 
 
-def _small_cell(ask: Ask, basis: Floats, found: Mapping[str, Any]) -> Floats | None:
+def _find_small_cell(ask: Ask, basis: Floats, answer: Mapping[str, Any]) -> Floats | None:
     """Narrows the span to the vanishing directions, until none is left or they stay the same. The indicator of a small
-    set survives each narrowing. What survives describes fewer than `least` rows for each of its directions."""
-    while found["aside"] and len(narrower := _vanishing(found, basis)):
+    set survives each narrowing. What survives describes fewer than `min_count` rows for each of its directions."""
+    while answer["aside"] and len(narrower := _find_vanishing(answer, basis)):
         if len(narrower) == len(basis):
             return basis
         basis = narrower
-        found = ask(narrower, [narrower])
+        answer = ask(narrower, [narrower])
     return None
 
 
-def _few_unlike_the_rest(ask: Ask, basis: Floats, found: Mapping[str, Any], least: int) -> Floats | None:
+def _find_few_outliers(ask: Ask, basis: Floats, answer: Mapping[str, Any], min_count: int) -> Floats | None:
     """If a few rows differ from the rest by unequal amounts, the largest can hide the others. So this sets rows aside
     again by their leverage among the rest, as long as they are few."""
     measures = [basis]
-    before = 0
-    while before < found["aside"] < least:
-        vanishing = _vanishing(found, basis)
+    aside_before = 0
+    while aside_before < answer["aside"] < min_count:
+        vanishing = _find_vanishing(answer, basis)
         if len(vanishing):
             return vanishing
-        measures.append(np.sqrt(HEAVIEST) * orthonormal(found["kept"]) @ basis)
-        before = found["aside"]
-        found = ask(basis, measures)
+        # The secret weights can have shrunk the leverages by up to their maximum, which this factor undoes.
+        measures.append(np.sqrt(MAX_WEIGHT) * orthonormal(answer["kept"]) @ basis)
+        aside_before = answer["aside"]
+        answer = ask(basis, measures)
     return None

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.leverage import span
-from umbel.analytics.leverage.questions import ModelMatrix, checked_basis
+from umbel.analytics.leverage.questions import ModelMatrix, check_basis
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import is_complete
@@ -108,7 +108,7 @@ class RoundedQuestions:
         """Counts the persons whose rows together have a leverage near 1 in some direction of the orthonormal basis."""
         check_rounded(ctx)
         matrix = ModelMatrix(ctx, step, view, centres)
-        basis = checked_basis(basis, matrix.width)
+        basis = check_basis(basis, matrix.width)
         if table_of(ctx).settings.person is None:
             return {"lone": 0}
         leverages = ((batch, np.square(basis @ block).sum(axis=0, keepdims=True)) for batch, block in matrix.blocks())
