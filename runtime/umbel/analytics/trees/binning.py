@@ -13,7 +13,7 @@ from umbel.analytics.trees.cells import SIZES, parts_of, value_of
 from umbel.analytics.trees.model import Integers
 
 
-def _none() -> Integers:
+def _empty() -> Integers:
     return np.zeros(0, np.int64)
 
 
@@ -26,10 +26,10 @@ class FeatureCells:
 
     bins: int
     min_examples: int
-    starts: Integers = field(default_factory=_none)
-    sizes: Integers = field(default_factory=_none)
-    counts: Integers = field(default_factory=_none)
-    parents: Integers = field(default_factory=_none)
+    starts: Integers = field(default_factory=_empty)
+    sizes: Integers = field(default_factory=_empty)
+    counts: Integers = field(default_factory=_empty)
+    parents: Integers = field(default_factory=_empty)
 
     def refine(self, level: int, counts: Integers) -> None:
         """Takes the counts of ``level``, and chooses the fullest cells to divide next, but none below the threshold."""
@@ -49,12 +49,14 @@ class FeatureCells:
         return value_of(self.starts[0]), value_of(self.starts[-1] + self.sizes[-1])
 
     def edges(self) -> list[float]:
+        """Returns the edges of the smallest bins of which at most ``bins`` hold all rows."""
         before = [0, *itertools.accumulate(self.counts.tolist())]
         sizes = range(self.min_examples, max(before[-1], self.min_examples) + 1)
         size = sizes[bisect.bisect_left(sizes, True, key=lambda size: len(self._cuts(before, size)) < self.bins)]
+        # Any number in the gap between two cells separates the same rows.
         ends = self.starts + self.sizes
-        found = (_roundest(value_of(ends[cut - 1]), value_of(self.starts[cut])) for cut in self._cuts(before, size))
-        return sorted(set(found))
+        edges = (_roundest(value_of(ends[cut - 1]), value_of(self.starts[cut])) for cut in self._cuts(before, size))
+        return sorted(set(edges))
 
     def _cuts(self, before: list[int], size: int) -> list[int]:
         """Returns the cells at which bins of ``size`` rows begin. A cell of that size has a bin of its own.
@@ -66,9 +68,10 @@ class FeatureCells:
             end = bisect.bisect_left(before, before[start] + size)
             if end >= len(before):
                 break
+            # Stop before a cell that fills a bin by itself, if that leaves enough rows in this one.
             if before[end] - before[end - 1] >= size and before[end - 1] - before[start] >= self.min_examples:
                 end -= 1
-            if before[-1] - before[end] < self.min_examples:
+            if before[-1] - before[end] < self.min_examples:  # the last bin would be too small
                 break
             start = end
             cuts.append(start)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.analytics.trees.model import Integers, single
+from umbel.analytics.trees.model import Integers, to_float32
 
 SIZES = (1 << 20, 1 << 15, 1 << 10, 1 << 5, 1)  # keys in a cell of each level
 FIRST_CELLS = 1 << 12
@@ -19,7 +19,8 @@ SIGN = np.uint32(1 << 31)
 
 def keys_of(values: NDArray[np.float64]) -> NDArray[np.uint32]:
     """Leaves out missing values."""
-    bits = single(values[~np.isnan(values)]).view(np.uint32)
+    bits = to_float32(values[~np.isnan(values)]).view(np.uint32)
+    # Flip all bits of a negative number, and only the sign of another. The integers then sort like the floats.
     return bits ^ ((bits.view(np.int32) >> 31).view(np.uint32) | SIGN)
 
 

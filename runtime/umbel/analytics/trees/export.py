@@ -24,32 +24,35 @@ ABOVE_ALL = float(np.finfo(np.float32).max)
 
 def inputs_of(analysis: Analysis, step: Trees) -> dict[tuple[str, int | None], str]:
     """Returns the names of the file's features."""
-    found: dict[tuple[str, int | None], str] = {}
+    inputs: dict[tuple[str, int | None], str] = {}
     taken = set(analysis.features(step))
     for name in analysis.features(step):
         column = analysis.columns[name]
-        indicators: dict[int | None, str] = {at: f"{name}_{level}" for at, level in enumerate(column.categories)}
-        for index, plain in (indicators if column.has_indicators else {None: name}).items():
-            feature = re.sub(r"[\[\]<\x00-\x1f]", "_", plain)  # xgboost forbids these
+        wanted: dict[int | None, str] = {None: name}
+        if column.has_indicators:
+            wanted = {index: f"{name}_{level}" for index, level in enumerate(column.categories)}
+        for index, wanted_name in wanted.items():
+            feature = re.sub(r"[\[\]<\x00-\x1f]", "_", wanted_name)  # xgboost forbids these
             while feature != name and feature in taken:
                 feature += "_"
             taken.add(feature)
-            found[name, index] = feature
-    return found
+            inputs[name, index] = feature
+    return inputs
 
 
 def xgboost_json(analysis: Analysis, step: Trees, setup: BoostingSetup, rounds: Sequence[Sequence[Tree]]) -> str:
     names = inputs_of(analysis, step)
     classes = analysis.columns[step.target].categories
-    places = {key: place for place, key in enumerate(names)}
+    input_indices = {key: index for index, key in enumerate(names)}
     trees = [tree for trees in rounds for tree in trees]
     outputs = len(rounds[0])
     model = {
         "gbtree_model_param": {"num_parallel_tree": "1", "num_trees": str(len(trees))},
         "iteration_indptr": list(range(0, len(trees) + 1, outputs)),
         "tree_info": [*range(outputs)] * len(rounds),
-        "trees": [{"id": id_, **_tree(tree, setup, places, cover=step.cover)} for id_, tree in enumerate(trees)],
+        "trees": [{"id": id_, **_tree(tree, setup, input_indices, cover=step.cover)} for id_, tree in enumerate(trees)],
     }
+    # For two classes, xgboost stores a probability and not a margin.
     base = 1 / (1 + math.exp(-setup.base)) if len(classes) == 2 else setup.base
     learner = {
         "attributes": {},
@@ -74,15 +77,16 @@ def _objective(classes: int) -> dict[str, Any]:
     return {"name": "binary:logistic" if classes else "reg:squarederror", "reg_loss_param": {"scale_pos_weight": "1"}}
 
 
-def _tree(tree: Tree, setup: BoostingSetup, places: Inputs, *, cover: bool) -> dict[str, Any]:
+def _tree(tree: Tree, setup: BoostingSetup, input_indices: Inputs, *, cover: bool) -> dict[str, Any]:
     nodes = len(tree.values)
     left = [-1] * nodes
     parents = [NO_PARENT]
     inputs = [0] * nodes
     default_left = [0] * nodes
+    # xgboost keeps a leaf's value where an inner node has its threshold.
     conditions = tree.values.astype(np.float64)
     gains = np.zeros(nodes)
-    for index, (node, feature, at, missing_left) in enumerate(tree.splits.tolist()):
+    for index, (node, feature, split_bin, missing_left) in enumerate(tree.splits.tolist()):
         name = setup.features[feature].name
         edges = setup.features[feature].edges
         left[node] = 2 * index + 1
@@ -90,15 +94,15 @@ def _tree(tree: Tree, setup: BoostingSetup, places: Inputs, *, cover: bool) -> d
         gains[node] = tree.gains[index]
         parents += [node, node]
         if edges is not None:
-            inputs[node] = places[name, None]
-            conditions[node] = [*edges, ABOVE_ALL][at]
+            inputs[node] = input_indices[name, None]
+            conditions[node] = [*edges, ABOVE_ALL][split_bin]
         else:
-            inputs[node] = places[name, at]
+            inputs[node] = input_indices[name, split_bin]
             conditions[node] = 0.5
     return {
         "tree_param": {
             "num_deleted": "0",
-            "num_feature": str(len(places)),
+            "num_feature": str(len(input_indices)),
             "num_nodes": str(nodes),
             "size_leaf_vector": "1",
         },
@@ -106,16 +110,16 @@ def _tree(tree: Tree, setup: BoostingSetup, places: Inputs, *, cover: bool) -> d
         "right_children": [child + (child > 0) for child in left],
         "parents": parents,
         "split_indices": inputs,
-        "split_conditions": _short(conditions),
+        "split_conditions": _shorten(conditions),
         "split_type": [0] * nodes,
         "default_left": default_left,
-        "base_weights": _short(tree.values),
-        "loss_changes": _short(np.minimum(gains, ABOVE_ALL)),
-        "sum_hessian": _short(tree.covers * cover),
+        "base_weights": _shorten(tree.values),
+        "loss_changes": _shorten(np.minimum(gains, ABOVE_ALL)),
+        "sum_hessian": _shorten(tree.covers * cover),
         **{name: [] for name in ("categories", "categories_nodes", "categories_segments", "categories_sizes")},
     }
 
 
-def _short(values: Any) -> list[float]:
+def _shorten(values: Any) -> list[float]:
     """Returns the shortest decimals that are the same float32."""
     return [float(str(value)) for value in np.asarray(values, np.float32)]

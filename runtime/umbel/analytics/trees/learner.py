@@ -31,29 +31,29 @@ class Learner:
         self._objective = Objective(sample.levels[sample.step.target], setup.scale)
         self._bins = np.empty((sample.rows, len(setup.features)), np.uint8)
         self._target = np.empty(sample.rows)
-        for place, batch in sample.batches(sample.features):
-            self._bins[place] = np.array([feature.binned(batch[feature.name]) for feature in setup.features]).T
-            self._target[place] = batch[sample.step.target]
+        for rows, batch in sample.batches(sample.features):
+            self._bins[rows] = np.array([feature.binned(batch[feature.name]) for feature in setup.features]).T
+            self._target[rows] = batch[sample.step.target]
         self._margins = np.full((self._objective.outputs, sample.rows), setup.base)
-        self._weights = np.empty(sample.rows, np.complex128)
-        self._weighted: tuple[str, int] | None = None
+        self._derivatives = np.empty(sample.rows, np.complex128)
+        self._derivatives_of: tuple[str, int] | None = None  # a model's digest, and an output
         self._splits: list[list[int]] = []
         self._leaves: dict[int, Rows] = {0: np.arange(sample.rows)}
         self.digests = [setup.digest]
 
     def histograms(self, output: int, splits: Integers, nodes: Sequence[int]) -> Integers:
         """Returns the sums of gradients, hessians and rows in each bin, for leaves of the growing tree."""
-        self._weigh(output)
+        self._update_derivatives(output)
         leaves = self._leaves_of(splits)
         starts = self.setup.starts.tolist()
-        found = np.zeros((len(nodes), 3, starts[-1]), np.int64)
-        for sums, node in zip(found, nodes, strict=True):
+        histograms = np.zeros((len(nodes), 3, starts[-1]), np.int64)
+        for sums, node in zip(histograms, nodes, strict=True):
             rows = leaves[node][self._training[leaves[node]]]
             for part in chunks(len(rows), CHUNK):
                 packed = self._packed_sums(rows[part], starts)
                 sums[0] += packed.real.astype(np.int64)
                 sums[1:] += np.divmod(packed.imag.astype(np.int64), COUNTS)
-        return found
+        return histograms
 
     def add(self, trees: Sequence[Mapping[str, NDArray[Any]]]) -> None:
         """Adds the trees of one boosting round."""
@@ -64,32 +64,32 @@ class Learner:
 
     def scores(self) -> dict[str, Integers]:
         """Returns the loss, and for two classes the histograms of margins: of the training rows, then of the others."""
-        two = self._objective.classes == 2
+        is_binary = self._objective.classes == 2
         loss = np.zeros((2, 2), np.int64)
-        counts = np.zeros((2, 2, SCORE_BINS if two else 0), np.int64)
+        counts = np.zeros((2, 2, SCORE_BINS if is_binary else 0), np.int64)
         for part in chunks(len(self._target)):
             for group, chosen in enumerate((self._training[part], ~self._training[part])):
                 margins = self._margins[:, part].compress(chosen, axis=1)
                 target = self._target[part][chosen]
                 loss[group] += self._objective.loss(margins, target)
-                counts[group] += score_counts(margins, target) if two else 0
+                counts[group] += score_counts(margins, target) if is_binary else 0
         return {"loss": loss, "margins": counts}
 
     def _packed_sums(self, rows: Rows, starts: Sequence[int]) -> NDArray[np.complex128]:
         packed = np.zeros(starts[-1], np.complex128)
-        weights = self._weights[rows]
+        derivatives = self._derivatives[rows]
         for start, bins in zip(starts, self._bins.take(rows, axis=0).T, strict=False):
-            np.add.at(packed[start:], bins.astype(np.intp), weights)
+            np.add.at(packed[start:], bins.astype(np.intp), derivatives)
         return packed
 
-    def _weigh(self, output: int) -> None:
-        if self._weighted == (self.digests[-1], output):
+    def _update_derivatives(self, output: int) -> None:
+        if self._derivatives_of == (self.digests[-1], output):
             return
         for part in chunks(len(self._target)):
             gradients, hessians = self._objective.derivatives(self._margins[:, part], self._target[part], output)
-            self._weights.real[part] = gradients
-            self._weights.imag[part] = hessians * COUNTS + 1
-        self._weighted = (self.digests[-1], output)
+            self._derivatives.real[part] = gradients
+            self._derivatives.imag[part] = hessians * COUNTS + 1
+        self._derivatives_of = (self.digests[-1], output)
 
     def _leaves_of(self, splits: Integers) -> dict[int, Rows]:
         """Returns the rows of each leaf. Goes on from the last call if the tree has only grown since."""
@@ -98,9 +98,9 @@ class Learner:
             self._splits = []
             self._leaves = {0: np.arange(len(self._target))}
         for index in range(len(self._splits), len(wanted)):
-            node, feature, at, missing_left = wanted[index]
+            node, feature, split_bin, missing_left = wanted[index]
             rows = self._leaves[node]
-            left = self.setup.features[feature].goes_left(at, missing_left).take(self._bins[:, feature][rows])
+            left = self.setup.features[feature].goes_left(split_bin, missing_left).take(self._bins[:, feature][rows])
             self._leaves |= {2 * index + 1: rows.compress(left), 2 * index + 2: rows.compress(~left)}
             del self._leaves[node]
             self._splits.append(wanted[index])

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 Integers = NDArray[np.int64]
-MOST_BINS = 255  # with the bin for missing values they fit into a byte
+MAX_BINS = 255  # with the bin for missing values they fit into a byte
 
 
 @dataclass(frozen=True)
@@ -34,14 +34,17 @@ class Feature:
     def binned(self, values: NDArray[np.float64]) -> NDArray[np.uint8]:
         """A missing value gets the bin after the last. Numbers are compared in float32, as xgboost does."""
         if self.edges is None:
-            found = values if self.levels else np.zeros(len(values))
+            bins = values if self.levels else np.zeros(len(values))
         else:
-            found = np.searchsorted(np.array(self.edges, np.float32), single(values), side="right").astype(np.float64)
-        return np.where(np.isnan(values), self.bins, found).astype(np.uint8)
+            bins = np.searchsorted(np.array(self.edges, np.float32), to_float32(values), side="right").astype(
+                np.float64
+            )
+        return np.where(np.isnan(values), self.bins, bins).astype(np.uint8)
 
-    def goes_left(self, at: int, missing_left: bool) -> NDArray[np.bool_]:
-        """Returns the side of each bin. A split takes the bins up to ``at`` left, or the one level ``at`` right."""
-        left = np.arange(self.bins + 1) != at if self.levels else np.arange(self.bins + 1) <= at
+    def goes_left(self, split_bin: int, missing_left: bool) -> NDArray[np.bool_]:
+        """Returns the side of each bin. A split takes the bins up to ``split_bin`` left, or that one level right."""
+        bins = np.arange(self.bins + 1)
+        left = bins != split_bin if self.levels else bins <= split_bin
         left[-1] = missing_left
         return left
 
@@ -103,7 +106,7 @@ def digest_after(digest: str, trees: Sequence[Mapping[str, NDArray[Any]]]) -> st
     return hashlib.sha256(digest.encode() + b"".join(parts)).hexdigest()
 
 
-def single(values: NDArray[np.float64]) -> NDArray[np.float32]:
+def to_float32(values: NDArray[np.float64]) -> NDArray[np.float32]:
     """Returns float32 values, of which none is infinite or a negative zero."""
-    most = float(np.nextafter(np.finfo(np.float32).max, np.float32(0)))
-    return np.clip(values, -most, most).astype(np.float32) + np.float32(0)
+    largest = float(np.nextafter(np.finfo(np.float32).max, np.float32(0)))
+    return np.clip(values, -largest, largest).astype(np.float32) + np.float32(0)

@@ -46,13 +46,13 @@ class Objective:
         if not self.classes:
             return np.rint(self._residuals(margins, target) * 2.0**30), np.ones(len(target))
         if self.classes == 2:
-            chance = 1 / (1 + np.exp(-np.clip(margins[0], -100, 100)))
+            probability = 1 / (1 + np.exp(-np.clip(margins[0], -100, 100)))
             factor = 1
         else:
-            chance = np.exp(margins[output] - _log_sum_exp(margins))
-            factor = 2
-        gradients = chance - (target == (1 if self.classes == 2 else output))
-        hessians = factor * chance * (1 - chance)
+            probability = np.exp(margins[output] - _log_sum_exp(margins))
+            factor = 2  # as in xgboost's softmax
+        gradients = probability - (target == (1 if self.classes == 2 else output))
+        hessians = factor * probability * (1 - probability)
         return np.rint(gradients / HESSIAN_UNIT), np.maximum(np.rint(hessians / HESSIAN_UNIT), 1)
 
     def loss(self, margins: Floats, target: Floats) -> Integers:
@@ -95,6 +95,6 @@ def chunks(rows: int, size: int = 1 << 16) -> Iterator[slice]:
 
 def _log_sum_exp(margins: Floats) -> Floats:
     """Adds the classes one by one, because the order of NumPy's `sum`, and so its rounding, depends on the shape."""
-    most = margins.max(axis=0)
-    found: Floats = most + np.log(functools.reduce(np.add, np.exp(margins - most)))
-    return found
+    largest = margins.max(axis=0)
+    logarithm: Floats = largest + np.log(functools.reduce(np.add, np.exp(margins - largest)))
+    return logarithm

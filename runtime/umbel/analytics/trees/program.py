@@ -37,9 +37,9 @@ def boost(
     """
     with ctx.without_journal():
         if "setup" not in ctx.state:
-            setup, behind = prepare(silos, ctx, index, analysis, step)
-            check(behind)
-            ctx.save(ctx.state | {"setup": setup.json, "behind": behind, "rounds": [], "scores": []})
+            setup, basis = prepare(silos, ctx, index, analysis, step)
+            check(basis)
+            ctx.save(ctx.state | {"setup": setup.json, "behind": basis, "rounds": [], "scores": []})
         boosting = _Boosting(silos, ctx, index, step, len(analysis.columns[step.target].categories))
         boosting.run()
     kept = boosting.rounds[: boosting.best]
@@ -90,10 +90,13 @@ class _Boosting:
     def run(self) -> None:
         grower = Grower(self.setup, self._step, self.objective.units, self._ctx.min_examples)
         patience = self._step.early_stopping.patience if self._step.early_stopping else 1
-        self._sum("trees_begin", **self._begin())
+        self._sum("trees_begin", **self._begin_payload())
         while True:
+            # The silos get the newest round with the question for its scores.
             if len(self.scores) < len(self.rounds):
-                self.scores.append(self._scores(self._sum("trees_scores", **self._from(len(self.rounds) - 1, 1))))
+                self.scores.append(
+                    self._compute_scores(self._sum("trees_scores", **self._rounds_payload(len(self.rounds) - 1, 1)))
+                )
             if len(self.rounds) == self._step.trees or len(self.rounds) - self.best >= patience:
                 return
             self._ctx.progress(f"tree {len(self.rounds) + 1} of {self._step.trees}")
@@ -106,7 +109,7 @@ class _Boosting:
         self.rounds.append(trees)
         self._digests.append(digest_after(self._digests[-1], [tree.for_silos for tree in trees]))
 
-    def _from(self, start: int, count: int) -> dict[str, Any]:
+    def _rounds_payload(self, start: int, count: int) -> dict[str, Any]:
         rounds = [[tree.for_silos for tree in trees] for trees in self.rounds[start : start + count]]
         return {"model": self._digests[start], "rounds": rounds}
 
@@ -129,17 +132,17 @@ class _Boosting:
                 if attempt == ATTEMPTS:
                     raise
 
-    def _begin(self) -> dict[str, Any]:
+    def _begin_payload(self) -> dict[str, Any]:
         return {"setup": self.setup.json, "rounds": len(self.rounds)}
 
     def _send_model(self) -> None:
-        self._silos.sum("trees_begin", step=self._index, **self._begin())
+        self._silos.sum("trees_begin", step=self._index, **self._begin_payload())
         for start in range(0, len(self.rounds), ROUNDS_AT_ONCE):
-            self._silos.sum("trees_add", step=self._index, **self._from(start, ROUNDS_AT_ONCE))
+            self._silos.sum("trees_add", step=self._index, **self._rounds_payload(start, ROUNDS_AT_ONCE))
 
-    def _scores(self, sums: dict[str, NDArray[Any]]) -> dict[str, Any]:
-        behind = self._ctx.state["behind"]
-        rows = {"train": behind["rows"] - behind["heldOutRows"], "heldOut": behind["heldOutRows"]}
+    def _compute_scores(self, sums: dict[str, NDArray[Any]]) -> dict[str, Any]:
+        basis = self._ctx.state["behind"]
+        rows = {"train": basis["rows"] - basis["heldOutRows"], "heldOut": basis["heldOutRows"]}
         losses = {
             group: self.objective.mean_loss(loss, count) if count else None
             for (group, count), loss in zip(rows.items(), sums["loss"], strict=True)

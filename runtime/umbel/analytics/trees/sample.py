@@ -19,7 +19,7 @@ class TreeRows:
 
     These are the rows that pass the filter and have a target, or none if there are fewer than `minSiloRows`. A feature
     with fewer values than that counts as missing in all rows. ``offered`` says for each feature whether it has values,
-    and ``dropped`` counts the rows without a target.
+    and ``dropped`` counts the rows without_target a target.
     """
 
     def __init__(self, ctx: QuestionContext, analysis: Analysis, step: Trees) -> None:
@@ -32,20 +32,21 @@ class TreeRows:
         dropped = 0
         hashes = [np.zeros(0, np.uint64)]
         present = np.zeros(len(self.features), np.int64)
+        # A row's values decide whether it is held out. Unrelated columns from earlier results may not be known yet.
         hashed = {*self.features, *(name for name in analysis.columns if not analysis.results(name))}
-        for batch, without in self._with_target(sorted(hashed) if step.early_stopping else self.features):
-            rows = rows + len(batch[step.target])
-            dropped = dropped + without
+        for batch, without_target in self._with_target(sorted(hashed) if step.early_stopping else self.features):
+            rows += len(batch[step.target])
+            dropped += without_target
             present += [np.count_nonzero(~np.isnan(batch[name])) for name in self.features]
-            hashes += [_hashes(batch, ctx.seed)] if step.early_stopping else []
+            hashes += [_hash_rows(batch, ctx.seed)] if step.early_stopping else []
         self.rows, self.dropped = (rows, dropped) if rows >= silo_minimum(ctx) else (0, 0)
         self.offered = present >= silo_minimum(ctx)
         self.training = np.ones(self.rows, np.bool_)
         if step.early_stopping and self.rows:
-            self.training = _draws(np.concatenate(hashes)) >= step.early_stopping.held_out
+            self.training = _draw_uniform(np.concatenate(hashes)) >= step.early_stopping.held_out
 
     def batches(self, names: Sequence[str]) -> Iterator[tuple[slice, Batch]]:
-        """Yields the columns ``names`` and the target, each time with their place among the sample's rows."""
+        """Yields the columns ``names`` and the target, each time with their slice of the sample's rows."""
         withheld = {name for name, offered in zip(self.features, self.offered, strict=True) if not offered}
         start = 0
         for batch, _ in self._with_target(names) if self.rows else ():
@@ -60,31 +61,32 @@ class TreeRows:
         wanted = list(dict.fromkeys([*names, self.step.target]))
         for batch in select_batches(self._ctx, self._analysis, self.step, wanted):
             known = ~np.isnan(batch[self.step.target])
-            without = len(known) - np.count_nonzero(known)
-            yield {name: batch[name][known] if without else batch[name] for name in wanted}, int(without)
+            without_target = len(known) - np.count_nonzero(known)
+            yield {name: batch[name][known] if without_target else batch[name] for name in wanted}, int(without_target)
 
 
-def _mixed(words: NDArray[np.uint64]) -> NDArray[np.uint64]:
+def _mix_bits(bits: NDArray[np.uint64]) -> NDArray[np.uint64]:
     """Applies the finalizer of SplitMix64."""
-    words = (words ^ (words >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
-    words = (words ^ (words >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
-    return words ^ (words >> np.uint64(31))
+    bits = (bits ^ (bits >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
+    bits = (bits ^ (bits >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
+    return bits ^ (bits >> np.uint64(31))
 
 
-def _hashes(batch: Batch, seed: int) -> NDArray[np.uint64]:
+def _hash_rows(batch: Batch, seed: int) -> NDArray[np.uint64]:
     """Returns a hash of each row's values, which depends neither on its silo nor on its position."""
     hashes = np.array([(seed + 1) * 0x9E3779B97F4A7C15 % 2**64], np.uint64)
     for name in sorted(batch):
-        hashes = _mixed(hashes + np.where(np.isnan(batch[name]), np.inf, batch[name] + 0.0).view(np.uint64))
+        # NaN has many bit patterns and 0 has two, so each becomes one first.
+        hashes = _mix_bits(hashes + np.where(np.isnan(batch[name]), np.inf, batch[name] + 0.0).view(np.uint64))
     return hashes
 
 
-def _draws(hashes: NDArray[np.uint64]) -> NDArray[np.float64]:
+def _draw_uniform(hashes: NDArray[np.uint64]) -> NDArray[np.float64]:
     """Returns a number from 0 to 1 for each row. Equal rows are numbered first: with few distinct rows, holding out all
     copies of one would remove a whole combination of features and target from the training."""
     order = np.argsort(hashes)
     ordered = hashes[order]
     copy = np.arange(len(hashes)) - np.searchsorted(ordered, ordered)
     draws = np.empty(len(hashes))
-    draws[order] = _mixed(ordered + copy.astype(np.uint64)) / 2.0**64
+    draws[order] = _mix_bits(ordered + copy.astype(np.uint64)) / 2.0**64
     return draws

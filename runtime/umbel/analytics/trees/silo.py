@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from umbel.analytics.rows import step_of
 from umbel.analytics.trees.cells import counts_in, parts_of
 from umbel.analytics.trees.learner import Learner
-from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Integers, digest_after
+from umbel.analytics.trees.model import MAX_BINS, BoostingSetup, Integers, digest_after
 from umbel.analytics.trees.objectives import Objective
 from umbel.analytics.trees.sample import TreeRows
 from umbel.manifest.fields.analysis import Trees
@@ -34,8 +34,8 @@ class TreeQuestions:
     def trees_census(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         sample = _sample(ctx, step)
         classes = np.zeros(sample.levels[sample.step.target], np.int64)
-        for place, batch in sample.batches([]) if len(classes) else ():
-            target = batch[sample.step.target][sample.training[place]]
+        for rows, batch in sample.batches([]) if len(classes) else ():
+            target = batch[sample.step.target][sample.training[rows]]
             classes += np.bincount(target.astype(np.intp), minlength=len(classes))
         return {
             "silos": sample.rows > 0,
@@ -53,12 +53,14 @@ class TreeQuestions:
         """Counts the training rows in the parts of the cells ``parents``, column after column by name."""
         sample = _sample(ctx, step)
         names = sorted(parents)
-        _approved({*names} <= {*sample.features, sample.step.target}, "a column is not one of the step")
-        _approved(all(len(cells) <= 2 * sample.step.bins for cells in parents.values()), "more cells than `bins` needs")
+        _require_approved({*names} <= {*sample.features, sample.step.target}, "a column is not one of the step")
+        _require_approved(
+            all(len(cells) <= 2 * sample.step.bins for cells in parents.values()), "more cells than `bins` needs"
+        )
         counts = [np.zeros(len(parts_of(level, parents[name])), np.int64) for name in names]
-        for place, batch in sample.batches(names):
-            for name, found in zip(names, counts, strict=True):
-                found += counts_in(batch[name][sample.training[place]], level, parents[name])
+        for rows, batch in sample.batches(names):
+            for name, column_counts in zip(names, counts, strict=True):
+                column_counts += counts_in(batch[name][sample.training[rows]], level, parents[name])
         return {"counts": np.concatenate(counts)}
 
     @question
@@ -66,8 +68,8 @@ class TreeQuestions:
         """Sums the gradients of a regression that predicts ``base``."""
         sample = _sample(ctx, step)
         total = 0
-        for place, batch in sample.batches([]):
-            target = batch[sample.step.target][sample.training[place]]
+        for rows, batch in sample.batches([]):
+            target = batch[sample.step.target][sample.training[rows]]
             gradients, _ = Objective(0, scale).derivatives(np.full((1, len(target)), base), target, 0)
             total += int(gradients.sum())
         return {"total": total}
@@ -76,39 +78,37 @@ class TreeQuestions:
     def trees_begin(self, ctx: QuestionContext, *, step: int, setup: str, rounds: int) -> dict[str, int]:
         """Bins the rows, unless the silo has done so and has no more than ``rounds`` of the model."""
         sample = _sample(ctx, step)
-        given = BoostingSetup.from_json(setup)
-        _approved(
-            tuple(feature.name for feature in given.features) == sample.features,
-            "the features are not those of the step",
-        )
-        for feature in given.features:
-            fits = feature.levels in (0, sample.levels[feature.name]) and len(feature.edges or ()) < min(
-                sample.step.bins, MOST_BINS
-            )
-            _approved(fits, f"{feature.name} has more bins than the step allows")
-        known = ctx.cache[Trees].get(Learner)
-        if known is None or known.digests[0] != given.digest or len(known.digests) > rounds + 1:
-            ctx.cache[Trees][Learner] = Learner(sample, given)
+        requested = BoostingSetup.from_json(setup)
+        names = tuple(feature.name for feature in requested.features)
+        _require_approved(names == sample.features, "the features are not those of the step")
+        max_bins = min(sample.step.bins, MAX_BINS)
+        for feature in requested.features:
+            fits = feature.levels in (0, sample.levels[feature.name]) and len(feature.edges or ()) < max_bins
+            _require_approved(fits, f"{feature.name} has more bins than the step allows")
+        learner = ctx.cache[Trees].get(Learner)
+        if learner is None or learner.digests[0] != requested.digest or len(learner.digests) > rounds + 1:
+            ctx.cache[Trees][Learner] = Learner(sample, requested)
         return {"silos": 1}
 
     @question
     def trees_add(self, ctx: QuestionContext, *, step: int, model: str, rounds: Rounds) -> dict[str, int]:
-        _add(ctx, step, model, rounds)
+        _add_rounds(ctx, step, model, rounds)
         return {"silos": 1}
 
     @question
     def trees_scores(self, ctx: QuestionContext, *, step: int, model: str, rounds: Rounds) -> dict[str, Integers]:
         """Returns the scores of ``model`` with ``rounds`` added."""
-        return _learner(ctx, step, _add(ctx, step, model, rounds)).scores()
+        return _learner(ctx, step, _add_rounds(ctx, step, model, rounds)).scores()
 
     @question
     def trees_histograms(
         self, ctx: QuestionContext, *, step: int, model: str, output: int, splits: Integers, nodes: Sequence[int]
     ) -> dict[str, Integers]:
-        depths = [0]
+        """Sums gradients, hessians and rows by bin, in the leaves ``nodes`` of the tree that has these ``splits``."""
+        depths = [0]  # of each node; a split appends its two children
         for node in splits[:, 0]:
             depths += [depths[node] + 1] * 2
-        _approved(max(depths) < _sample(ctx, step).step.depth, "the tree is deeper than the step allows")
+        _require_approved(max(depths) < _sample(ctx, step).step.depth, "the tree is deeper than the step allows")
         return {"sums": _learner(ctx, step, model).histograms(output, splits, nodes)}
 
 
@@ -131,19 +131,19 @@ def _learner(ctx: QuestionContext, step: int, model: str | None = None) -> Learn
     return learner
 
 
-def _add(ctx: QuestionContext, step: int, model: str, rounds: Rounds) -> str:
+def _add_rounds(ctx: QuestionContext, step: int, model: str, rounds: Rounds) -> str:
     """Adds those boosting rounds after ``model`` that the silo lacks, and returns the digest after the last."""
     learner = _learner(ctx, step)
-    most = _sample(ctx, step).step.trees
+    max_rounds = _sample(ctx, step).step.trees
     for trees in rounds:
         following = digest_after(model, trees)
         if following not in learner.digests:
-            _approved(len(learner.digests) <= most, "more trees than the step allows")
+            _require_approved(len(learner.digests) <= max_rounds, "more trees than the step allows")
             _learner(ctx, step, model).add(trees)
         model = following
     return model
 
 
-def _approved(holds: bool, fault: str) -> None:
+def _require_approved(holds: bool, fault: str) -> None:
     if not holds:
         raise Refusal("NotApproved", fault)

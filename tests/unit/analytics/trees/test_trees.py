@@ -135,7 +135,7 @@ def test_the_bits_do_not_depend_on_how_the_rows_are_split(silos, monkeypatch, ta
     step = {"target": target, "earlyStopping": {}, "cover": True}
     pooled = train([replace(it, min_cohort=1) for it in silos(parts=1, **step)])
     monkeypatch.setattr(learner, "CHUNK", 50)
-    monkeypatch.setattr(growing, "MOST_WORDS", 1)
+    monkeypatch.setattr(growing, "MAX_ANSWER_VALUES", 1)
     rows = PENGUINS.sort_values("bill_depth_mm")
     split = train(silos(parts=[rows[:20], rows[20:200], rows[200:230], rows[230:]], **step))
     assert split.files == pooled.files
