@@ -19,7 +19,7 @@ from umbel.analytics.models.curves import TimeGrid
 from umbel.analytics.report import text
 from umbel.analytics.rounded import comparison
 from umbel.analytics.rounded.curves import _Curve
-from umbel.analytics.rounded.numbers import mean_step, nearest, rounded_estimate, rounded_test
+from umbel.analytics.rounded.numbers import mean_step, round_to_step, rounded_estimate, rounded_test
 
 TRIALS = 4000
 PATIENTS = [100, 137, 200, 500, 2000]
@@ -35,7 +35,7 @@ def published(count):
 @cache
 def p_of_table(*groups):
     summaries = [{"count": count, "counts": counts} for count, *counts in groups]
-    return comparison.compared({"levels": (), "groups": summaries}, 10, tests=True)["test"]["p"]
+    return comparison.compare_groups({"levels": (), "groups": summaries}, 10, tests=True)["test"]["p"]
 
 
 def two_by_two(random, patients, effect, equal_arms=False):
@@ -70,10 +70,10 @@ def means(random, patients, effect):
             std = values.std(ddof=1)
             squares = np.square((values - values.mean()) / std)
             step = mean_step(std / len(values), squares.sum(), squares @ squares, floor=3 * std / len(values))
-            moments = {"mean": nearest(values.mean(), step), "std": nearest(std, step)}
+            moments = {"mean": round_to_step(values.mean(), step), "std": round_to_step(std, step)}
             groups.append({"count": published(len(values)), "step": step} | moments)
         t = (arms[1].mean() - arms[0].mean()) / np.sqrt(sum(arm.var(ddof=1) / len(arm) for arm in arms))
-        p = comparison.compared({"groups": groups}, 10, tests=True)["test"]["p"]
+        p = comparison.compare_groups({"groups": groups}, 10, tests=True)["test"]["p"]
         yield abs(t) > special.stdtrit(patients - 2, 0.975), p < 0.05, np.nan
 
 
@@ -135,7 +135,7 @@ def test_the_band_of_one_arm_covers_its_survival(patients):
         counts = np.zeros((2, 201), np.int64)
         np.add.at(counts, (np.where(deaths <= ends, 1, 0), np.minimum(deaths, ends)), 1)
         curve = _Curve(counts, np.stack([counts.sum(axis=0), counts[1]]), counts, None, 11, has_band=True)
-        for point in curve.published(TimeGrid(1, 10), list(covered))["times"]:
+        for point in curve.publish(TimeGrid(1, 10), list(covered))["times"]:
             if point["survival"] is not None:
                 covered[point["time"]].append(point["low"] <= np.exp(-point["time"] / 50) <= point["high"])
     coverage = [np.mean(hits) for hits in covered.values()]
@@ -171,7 +171,7 @@ def test_without_rounding_the_test_of_a_table_is_pearsons(monkeypatch):
     monkeypatch.setattr(comparison, "COUNT_VARIANCE", 0)
     groups = [{"count": 60, "counts": [20, 33, 7]}, {"count": 45, "counts": [0, 15, 30]}]
     groups.append({"count": 70, "counts": [30, 20, 20]})
-    found = comparison.compared({"levels": (), "groups": groups}, 10, tests=True)["test"]
+    found = comparison.compare_groups({"levels": (), "groups": groups}, 10, tests=True)["test"]
     expected = stats.chi2_contingency([[20, 33, 7], [0, 15, 30], [30, 20, 20]])
     assert (found["statistic"], found["degreesOfFreedom"]) == pytest.approx((expected.statistic, expected.dof))
 

@@ -79,7 +79,7 @@ def test_weighted_bands_and_tests_equal_those_of_r(tmp_path, monkeypatch, is_rou
     """From survival 3.8: `survfit` with ``robust = TRUE, conf.type = "log-log"``, and the ``rscore`` of `coxph`."""
     if not is_rounded:
         monkeypatch.setattr(numbers, "step_above", lambda least: 0.0)
-        monkeypatch.setattr(curves, "to_five", lambda counts: counts)
+        monkeypatch.setattr(curves, "round_to_five", lambda counts: counts)
         monkeypatch.setattr(curves, "COUNT_VARIANCE", 0)
         monkeypatch.setattr(numbers, "share_of_error", lambda persons: 1e-9)
     columns = LUNG | {"w": {"compute": "(age / 60)^3"}, "group": {"compute": "age", "cuts": [55, 70]}}

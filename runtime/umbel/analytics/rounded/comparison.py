@@ -10,7 +10,7 @@ import itertools
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from scipy.special import chdtrc
@@ -22,14 +22,22 @@ from umbel.analytics.rows import Floats
 SMD = ("smd", "smdAtLeast", "smdAtMost")
 
 
-def compared(column: Mapping[str, Any], most_hidden: float, *, tests: bool) -> dict[str, Any]:
-    """Returns the `SMD`, and on request a ``test``. ``most_hidden``: the largest count that can be hidden."""
+class _Smd(NamedTuple):
+    """The standardized difference of the rounded numbers, and the bounds of the exact one."""
+
+    value: float
+    low: float
+    high: float
+
+
+def compare_groups(column: Mapping[str, Any], max_hidden: float, *, tests: bool) -> dict[str, Any]:
+    """Returns the `SMD`, and on request a ``test``. ``max_hidden``: the largest count that can be hidden."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     result: dict[str, Any] = dict.fromkeys([*SMD, "test"] if tests else SMD)
     if len(groups) < 2 or not all(group["count"] for group in groups):
         return result
     if "levels" in column:
-        shares = [_Shares.of(group, most_hidden) for group in groups]
+        shares = [_Shares.of(group, max_hidden) for group in groups]
         differences = [_smd_of_shares(*pair) for pair in itertools.combinations(shares, 2)]
         test = _chi_squared(groups) if tests else None
     elif all("mean" in group for group in groups):
@@ -37,8 +45,8 @@ def compared(column: Mapping[str, Any], most_hidden: float, *, tests: bool) -> d
         test = welch_test([_with_rounding_variance(group) for group in groups]) if tests else None
     else:
         return result
-    largest = np.max(differences, axis=0)
-    if largest[1] > 0.1 or largest[2] < 0.8:  # a range from negligible to large says nothing
+    largest = _Smd(*np.max(differences, axis=0))
+    if largest.low > 0.1 or largest.high < 0.8:  # a range from negligible to large says nothing
         result |= {key: value for key, value in zip(SMD, largest, strict=True) if math.isfinite(value)}
     return result | {"test": test} if tests else result
 
@@ -48,15 +56,16 @@ def _with_rounding_variance(group: Summary) -> Summary:
     return {**group, "std": math.sqrt(group["std"] ** 2 + group["count"] * rounding_variance(group["step"]))}
 
 
-def _smd_of_means(first: Summary, second: Summary) -> list[float]:
+def _smd_of_means(first: Summary, second: Summary) -> _Smd:
     lower, upper = sorted([first, second], key=lambda group: group["mean"])
 
     def moved_apart(steps: float) -> float:
+        """Moves the means apart, and shrinks the deviations, by this many steps of their rounding."""
         below = {"mean": lower["mean"] - steps * lower["step"], "std": max(0, lower["std"] - steps * lower["step"])}
         above = {"mean": upper["mean"] + steps * upper["step"], "std": max(0, upper["std"] - steps * upper["step"])}
         return smd_of_means(below, above) if below["mean"] < above["mean"] else 0.0
 
-    return [moved_apart(0), moved_apart(-0.5), moved_apart(0.5)]
+    return _Smd(moved_apart(0), moved_apart(-0.5), moved_apart(0.5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +77,7 @@ class _Shares:
     highs: Floats
 
     @classmethod
-    def of(cls, group: Summary, most_hidden: float) -> _Shares:
+    def of(cls, group: Summary, max_hidden: float) -> _Shares:
         if "shares" in group:  # weighted
             cells = np.array(group["shares"], np.float64)
             slack = np.nan_to_num(np.array(group["shareSteps"], np.float64)) / 2
@@ -80,8 +89,9 @@ class _Shares:
             rest = group["count"] - np.nansum(cells)
             rest_slack = slack.sum() + COUNT_SLACK
         hidden = np.isnan(cells)
+        # A single hidden cell is the rest, give or take the slack. Of several, each can be 0.
         lows = np.where(hidden, rest - rest_slack if hidden.sum() == 1 else 0, cells - slack).clip(0)
-        highs = np.where(hidden, min(rest + rest_slack, most_hidden), cells + slack)
+        highs = np.where(hidden, min(rest + rest_slack, max_hidden), cells + slack)
         cells[hidden] = (lows[hidden] + highs[hidden]) / 2
         # A share is lowest if its own cell is lowest, and all others are highest.
         return cls(
@@ -95,12 +105,13 @@ def _ratio(above: Floats, below: Any) -> Floats:
     return above / np.where(below > 0, below, np.inf)
 
 
-def _smd_of_shares(first: _Shares, second: _Shares) -> list[float]:
+def _smd_of_shares(first: _Shares, second: _Shares) -> _Smd:
     """Yang and Dalton's distance is 2√(s / (2 - s)), where s sums (a - b)² / (a + b) over the levels' shares."""
 
     def terms(a: Floats, b: Floats) -> Floats:
         return _ratio((a - b) ** 2, a + b)
 
+    # Each term is largest at one of two corners of the bounds. It can be 0 unless the bounds lie apart.
     extremes = np.array([terms(first.highs, second.lows), terms(first.lows, second.highs)])
     must_differ = (first.lows > second.highs) | (second.lows > first.highs)
     sums = [
@@ -108,7 +119,7 @@ def _smd_of_shares(first: _Shares, second: _Shares) -> list[float]:
         extremes.min(axis=0)[must_differ].sum(),
         extremes.max(axis=0).sum(),
     ]
-    return [2 * math.sqrt(s / (2 - s)) if s < 2 - 1e-12 else math.inf for s in sums]
+    return _Smd(*(2 * math.sqrt(s / (2 - s)) if s < 2 - 1e-12 else math.inf for s in sums))
 
 
 def _chi_squared(groups: Sequence[Summary]) -> dict[str, Any] | None:
@@ -122,15 +133,17 @@ def _chi_squared(groups: Sequence[Summary]) -> dict[str, Any] | None:
         return None
     sizes = counts.sum(axis=1)
     pooled = counts.sum(axis=0) / counts.sum()
-    of_one_row = np.diag(pooled) - np.outer(pooled, pooled)
+    of_one_row = np.diag(pooled) - np.outer(pooled, pooled)  # the covariance of a multinomial draw
     if counts.shape == (2, 2) and counts.min() > 0:
         of_one_row[1, 1] = (counts.prod(axis=1) / sizes).sum() / (sizes.sum() - 2)
+    # A group's weight is the inverse covariance of its shares, without the first level, which the others determine.
     weights = []
     for size, cells in zip(sizes, counts, strict=True):
         errors = (np.eye(len(cells)) - pooled[:, None])[:, cells > 0] / size  # how each rounded cell moves each share
         covariance = of_one_row / size + COUNT_VARIANCE * errors @ errors.T
         weights.append(np.linalg.inv(covariance[1:, 1:]))
     observed = counts[:, 1:] / sizes[:, None]
+    # common = (Σ W)⁻¹ Σ W · observed, and the statistic is Σ (observed - common)ᵀ W (observed - common).
     common = np.linalg.solve(np.sum(weights, axis=0), np.einsum("gij,gj->i", weights, observed))
     statistic = float(np.einsum("gi,gij,gj->", observed - common, weights, observed - common))
     freedom = (len(groups) - 1) * len(common)

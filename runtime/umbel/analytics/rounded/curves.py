@@ -27,15 +27,16 @@ from umbel.analytics.models.curves import (
     tabled_moments,
 )
 from umbel.analytics.models.survival import about_curves, count_by_time, log_rank
+from umbel.analytics.persons import PERSONS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.models import cox
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,
     COUNT_VARIANCE,
+    round_to_five,
     rounded_counts,
     rounded_error,
     rounded_test,
-    to_five,
 )
 from umbel.analytics.rounded.weighted_curves import robust_log_rank, robust_variance
 from umbel.analytics.rows import Floats
@@ -43,52 +44,52 @@ from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.sdk.questions import ProgramContext, Silos
 
-MOST_POINTS = 80  # of the default grid
+MAX_POINTS = 80  # of the default grid
 DECIMALS = 3
 
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
-    heads = silos.sum("curve_rows", step=index)
-    least = ctx.min_examples
-    result = rounded_basis(silos, ctx, index, heads)
-    repeats = has_repeats(heads)
-    grid, counts = count_by_time(silos, index, step, silos.sum("survival_rows", step=index), least)
+    headcounts = silos.sum("curve_rows", step=index)
+    min_count = ctx.min_examples
+    result = rounded_basis(silos, ctx, index, headcounts)
+    repeats = has_repeats(headcounts)
+    grid, counts = count_by_time(silos, index, step, silos.sum("survival_rows", step=index), min_count)
     if repeats:
         persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
     else:
         persons = np.stack([counts.sum(axis=1), counts[:, EVENT]], axis=1)
-    weighed: Any = counts
+    weighted: Any = counts
     variances: list[Floats | None] = [None] * len(counts)
     exact_test = partial(log_rank, counts)
     if step.weighted_curves:
-        found = silos.sum("curve_weights", step=index, unit=grid.unit, length=counts.shape[-1])
+        sums = silos.sum("curve_weights", step=index, unit=grid.unit, length=counts.shape[-1])
         # In units of a typical person's weight, in which large ones count more. Five of these hide one person.
-        totals = found["weights"].sum(axis=(1, 2))
-        weighed = found["weights"] * (totals / np.where(totals > 0, found["squares"], 1))[:, None, None]
-        variances = list(map(robust_variance, found["weights"], found["rowSquares"]))
-        exact_test = partial(robust_log_rank, found["weights"], found["rowSquares"])
+        totals = sums["weights"].sum(axis=(1, 2))
+        weighted = sums["weights"] * (totals / np.where(totals > 0, sums["squares"], 1))[:, None, None]
+        variances = list(map(robust_variance, sums["weights"], sums["rowSquares"]))
+        exact_test = partial(robust_log_rank, sums["weights"], sums["rowSquares"])
         result["weights"] = step.weights
-    of_groups = zip(counts, persons, weighed, variances, strict=True)
-    groups = [_Curve(*own, least, has_band=not repeats) for own in of_groups]
+    of_groups = zip(counts, persons, weighted, variances, strict=True)
+    groups = [_Curve(*of_group, min_count, has_band=not repeats) for of_group in of_groups]
     if not step.interval:
         grid = _default_grid(grid, max(group.last for group in groups))
-    tabled = [round(time / grid.unit) for time in step.times or ()] or tabled_moments(counts, grid, least)
+    tabled = [round(time / grid.unit) for time in step.times or ()] or tabled_moments(counts, grid, min_count)
     levels = analysis.columns[step.by].categories if step.by else (None,)
-    result |= about_curves(analysis, step, grid, counts, least)
+    result |= about_curves(analysis, step, grid, counts, min_count)
     result["curves"] = [
-        {"level": level} | own.published(grid, tabled) for level, own in zip(levels, groups, strict=True)
+        {"level": level} | group.publish(grid, tabled) for level, group in zip(levels, groups, strict=True)
     ]
     events = persons[:, EVENT].sum(axis=1)
-    test = None if repeats or small(events, least).any() or not events.any() else exact_test()
+    test = None if repeats or small(events, min_count).any() or not events.any() else exact_test()
     result["logRank"] = test and rounded_test(test, events[events > 0].min())
     return result | {"cox": cox(silos, ctx, analysis, index, step) if step.formula else None}
 
 
 def _default_grid(grid: TimeGrid, last: int) -> TimeGrid:
     """A curve that stepped on any day would give the days of single events."""
-    stride = round_step(max(last, 1) * grid.unit / MOST_POINTS) / grid.unit
+    stride = round_step(max(last, 1) * grid.unit / MAX_POINTS) / grid.unit
     if not math.isclose(stride, round(stride)):
-        stride = round_step(max(last, 1) / MOST_POINTS)
+        stride = round_step(max(last, 1) / MAX_POINTS)
     return TimeGrid(grid.unit, max(1, round(stride)), grid.exact)
 
 
@@ -105,33 +106,35 @@ def _rounding_variance(drops: Counts, at_risk: Counts, greenwood: Floats) -> Flo
 
 
 class _Curve:
-    """The estimate for one group, up to the moment ``last``, at which ``least`` persons are still followed.
+    """The estimate for one group, up to the moment ``last``, at which ``min_count`` persons are still followed.
 
-    ``persons`` counts them by their latest moment, and by that of their first event. ``weighed`` is ``counts`` with
+    ``persons`` counts them by their latest moment, and by that of their first event. ``weighted`` is ``counts`` with
     any weights, and ``robust`` then replaces Greenwood's variance. The band needs independent rows.
     """
 
     def __init__(
-        self, counts: Counts, persons: Counts, weighed: Any, robust: Floats | None, least: int, *, has_band: bool
+        self, counts: Counts, persons: Counts, weighted: Any, robust: Floats | None, min_count: int, *, has_band: bool
     ) -> None:
-        self._counts = weighed
+        self._counts = weighted
         self._robust = robust
-        self._least = least
+        self._min_count = min_count
         self._has_band = has_band
+        # These three have the rows first and then the persons, like a `Headcount`.
         self._size = np.array([counts.sum(), persons[0].sum()])
         self._events = np.stack([counts[EVENT], persons[EVENT]]).cumsum(axis=1)
         self._remaining = self._size[:, None] - np.stack([counts.sum(axis=0), persons[0]]).cumsum(axis=1)
         # A few large weights can make many persons count as few.
-        followed = (self._remaining[1] + persons[0] >= least) & (2 * at_risk_of(weighed) >= least)
+        followed = (self._remaining[PERSONS] + persons[0] >= min_count) & (2 * at_risk_of(weighted) >= min_count)
         self.last = int(np.count_nonzero(followed)) - 1
         self._estimate_from_rounded_totals()
 
     def _estimate_from_rounded_totals(self) -> None:
         """Sets the survival, the variance of its logarithm, how far the rounding can have moved it, and its end."""
         censored = self._counts[CENSORED]
-        events = to_five(self._counts[EVENT].cumsum())
+        events = round_to_five(self._counts[EVENT].cumsum())
         drops = np.diff(events, prepend=0)
-        uncensored = to_five(self._counts.sum() - censored.cumsum() + censored)
+        uncensored = round_to_five(self._counts.sum() - censored.cumsum() + censored)
+        # At risk are those who were not censored before a moment, less the earlier events.
         at_risk = np.maximum(uncensored - events + drops, drops)
         self._survival, greenwood = product_limit(drops, at_risk)
         self._variance = _rounding_variance(drops, at_risk, greenwood)
@@ -141,23 +144,23 @@ class _Curve:
             self._variance += greenwood
         else:
             # It steps only with the rounded curve, since its own steps would give the times of single events.
-            for at, end in itertools.pairwise([*np.flatnonzero(drops[: self.last + 1]), self.last + 1]):
-                error = rounded_error(math.sqrt(self._robust[at:end].max()), max(1, self._events[1, at]))
-                self._variance[at:end] += error**2
+            for start, end in itertools.pairwise([*np.flatnonzero(drops[: self.last + 1]), self.last + 1]):
+                error = rounded_error(math.sqrt(self._robust[start:end].max()), max(1, self._events[PERSONS, start]))
+                self._variance[start:end] += error**2
         # Unlike the variance, the worst case grows along a flat stretch: rounding may hide four events at its end.
         drop_per_event = np.maximum.accumulate(np.append(1, self._survival[:-1]) / np.maximum(at_risk, 1))
         self._max_error = COUNT_STEP / 2 * (2 * drop_per_event - self._survival * drop_per_event[0])
 
-    def published(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
-        rows = rounded_counts(self._size, self._least)
+    def publish(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
+        rows = rounded_counts(self._size, self._min_count)
         if not rows:
             return {"rows": rows, "events": rows, **dict.fromkeys(MEDIAN), "points": [], "times": []}
         moments = sorted({*range(grid.stride, self.last + 1, grid.stride), *tabled})
         medians = self._median(grid)
-        points = {moment: self._at(grid, moment, medians["median"]) for moment in moments}
+        points = {moment: self._point_at(grid, moment, medians["median"]) for moment in moments}
         curve = {
             "rows": rows,
-            "events": rounded_counts(self._events[:, -1], self._least),
+            "events": rounded_counts(self._events[:, -1], self._min_count),
             **medians,
             "points": [point for point in points.values() if point["survival"] is not None],
             "times": [points[moment] for moment in tabled],
@@ -167,14 +170,14 @@ class _Curve:
             curve["endsEarlyAt"] = curve["points"][-1]["time"]
         return curve
 
-    def _at(self, grid: TimeGrid, moment: int, median: float | None) -> dict[str, Any]:
+    def _point_at(self, grid: TimeGrid, moment: int, median: float | None) -> dict[str, Any]:
         point: dict[str, Any] = {"time": grid.time(moment), **UNKNOWN, "atRisk": None}
         if moment > self.last:
             return point
-        point["atRisk"] = rounded_counts(self._remaining[:, moment], self._least)
+        point["atRisk"] = rounded_counts(self._remaining[:, moment], self._min_count)
         if moment >= self._first_outweighed:
             return point
-        events = rounded_counts(self._events[:, moment], self._least)
+        events = rounded_counts(self._events[:, moment], self._min_count)
         survival = self._survival[moment]
         if events is None or (events and survival == 1):  # small weights can round to no event at all
             return point

@@ -125,7 +125,7 @@ def _check_ranges(layout: AnswerLayout, ranges: list[list[list[Any]]]) -> None:
 
 def _count_ranges(rows: DescribedRows, name: str, ranges: list[list[Any]]) -> Counts:
     all_rows = rows.layout.groups
-    heads = Headcount(len(ranges) + 1)  # with a spare cell, since there may be no range
+    headcount = Headcount(len(ranges) + 1)  # with a spare cell, since there may be no range
     for batch, groups in rows.columns(name):
         values = batch[name]
         for number, (group, low, high) in enumerate(ranges):
@@ -133,12 +133,12 @@ def _count_ranges(rows: DescribedRows, name: str, ranges: list[list[Any]]) -> Co
             inside &= values < (math.inf if high is None else high)
             if group != all_rows:
                 inside &= groups == group
-            heads.add(batch, number, where=inside)
-    return heads.counts
+            headcount.add(batch, number, where=inside)
+    return headcount.counts
 
 
 def _persons_with_both(rows: DescribedRows, first: str, second: str) -> int:
-    heads = Headcount()
+    headcount = Headcount()
     for batch, _ in rows.columns(first, second):
-        heads.add(batch, where=~np.isnan(batch[first]) & ~np.isnan(batch[second]))
-    return int(heads.counts[PERSONS])
+        headcount.add(batch, where=~np.isnan(batch[first]) & ~np.isnan(batch[second]))
+    return int(headcount.counts[PERSONS])

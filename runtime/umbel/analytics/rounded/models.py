@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.leverage.check import ModelCheck
-from umbel.analytics.models.design import Design
+from umbel.analytics.models.design import Design, FactorPart
 from umbel.analytics.models.fit import measure_fit
 from umbel.analytics.models.glm import center_of, check_response, fit_glm
 from umbel.analytics.models.glm_questions import GlmSpec
@@ -24,7 +24,7 @@ from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,
     error_step,
-    nearest,
+    round_to_step,
     rounded_counts,
     rounded_estimate,
     rounded_test,
@@ -40,44 +40,46 @@ HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "s
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = GlmSpec(analysis, step)
-    least = ctx.min_examples
-    survey, headcounts = _surveyed(silos, index, "glm_survey")
-    result = rounded_basis(silos, ctx, index, headcounts, rows_needed(model.design, least, intercept=model.intercept))
+    min_count = ctx.min_examples
+    survey, headcounts = _ask_survey(silos, index, "glm_survey")
+    result = rounded_basis(
+        silos, ctx, index, headcounts, rows_needed(model.design, min_count, intercept=model.intercept)
+    )
     persons = headcounts["outcomes"][PERSONS]
-    check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, least)
-    terms = _Terms(model.design, survey, headcounts, least, model.family)
+    check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, min_count)
+    terms = _Terms(model.design, survey, headcounts, min_count, model.family)
     clusters = int(persons[ANY]) if has_repeats(headcounts) else 0
     exact = fit_glm(silos, index, model, survey, terms.parameters, terms.hidden, clusters)
-    terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
+    terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     unrounded = {"rows": int(survey["rows"]), "silos": result["silos"]} | exact.result
-    fit = measure_fit(silos, index, model, unrounded, center_of(survey), least)
-    result |= terms.rounded(exact.result) | {"clustered": bool(clusters)}
+    fit = measure_fit(silos, index, model, unrounded, center_of(survey), min_count)
+    result |= terms.round_model(exact.result) | {"clustered": bool(clusters)}
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
     deviation = math.sqrt(result["dispersion"])
-    dispersion = nearest(deviation, error_step(deviation, persons[ANY])) ** 2
+    dispersion = round_to_step(deviation, error_step(deviation, persons[ANY])) ** 2
     result |= {"deviance": None, "dispersion": dispersion if model.family == "Gaussian" else 1.0}
     return result | {FITTED: fitted_model(analysis, step, exact.result)}
 
 
 def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     design = design_of(analysis, step)
-    least = ctx.min_examples
-    survey, headcounts = _surveyed(silos, index, "cox_survey")
-    result = rounded_basis(silos, ctx, index, headcounts, rows_needed(design, least, intercept=False))
-    check_events(int(headcounts["outcomes"][PERSONS, NOT_ZERO]), least)
-    terms = _Terms(design, survey, headcounts, least, "Cox")
+    min_count = ctx.min_examples
+    survey, headcounts = _ask_survey(silos, index, "cox_survey")
+    result = rounded_basis(silos, ctx, index, headcounts, rows_needed(design, min_count, intercept=False))
+    check_events(int(headcounts["outcomes"][PERSONS, NOT_ZERO]), min_count)
+    terms = _Terms(design, survey, headcounts, min_count, "Cox")
     clustered = has_repeats(headcounts)
     trend = not (clustered or step.has_robust_errors or step.weights)  # the test assumes independent rows
     exact = fit_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
-    terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
+    terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
-    result |= terms.rounded(exact.result)
+    result |= terms.round_model(exact.result)
     with_event = terms.overall  # only these persons inform a Cox model
     result |= _rounded_fit(fit, persons=with_event, rarer=with_event, has_likelihood=not clustered)
-    return result | {"events": rounded_counts(headcounts["outcomes"][:, NOT_ZERO], least), "clustered": clustered}
+    return result | {"events": rounded_counts(headcounts["outcomes"][:, NOT_ZERO], min_count), "clustered": clustered}
 
 
-def _surveyed(silos: Silos, index: int, question: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+def _ask_survey(silos: Silos, index: int, question: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
     survey = silos.sum(question, step=index)
     means, sizes = (survey[key] / max(1, survey["rows"]) for key in ("total", "magnitude"))
     return survey, silos.sum("model_persons", step=index, means=means, scales=np.where(sizes > 0, sizes, 1))
@@ -88,15 +90,15 @@ def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likeli
     rounded: dict[str, Any] = {}
     if "rSquared" in fit:
         step = step_above(max(0.01, 3 / persons))
-        rounded |= {"rSquared": min(1, nearest(fit["rSquared"], step)), "rSquaredMaxError": step / 2}
+        rounded |= {"rSquared": min(1, round_to_step(fit["rSquared"], step)), "rSquaredMaxError": step / 2}
     if "auc" in fit:
         step = step_above(max(0.01, 1 / rarer))
         rounded |= {
-            "auc": min(1, nearest(fit["auc"], step)),
-            "aucMaxError": nearest(fit["aucMaxError"] + step / 2, 0.001),
+            "auc": min(1, round_to_step(fit["auc"], step)),
+            "aucMaxError": round_to_step(fit["aucMaxError"] + step / 2, 0.001),
         }
     if "aic" in fit and has_likelihood:
-        likelihood = nearest(fit["logLikelihood"], COUNT_STEP)
+        likelihood = round_to_step(fit["logLikelihood"], COUNT_STEP)
         parameters = round(fit["aic"] / 2 + fit["logLikelihood"])
         rounded |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
     return rounded
@@ -109,25 +111,25 @@ class _Terms:
     """
 
     def __init__(
-        self, design: Design, survey: Mapping[str, Any], headcounts: Mapping[str, Any], least: int, family: str
+        self, design: Design, survey: Mapping[str, Any], headcounts: Mapping[str, Any], min_count: int, family: str
     ) -> None:
         self._design = design
         self._survey = survey
         self._headcounts = headcounts
         self._family = family
-        self.parameters = choose_parameters(design, survey, least, rounded=True)
-        self.overall = self._fewest(headcounts["outcomes"][PERSONS])
-        places = {INTERCEPT: None} | {name: at for at, name in enumerate(design.names)}
-        self._persons = {
-            name: min([self.overall, *map(self._fewest, self._cells(places[name]))])
-            for name in (INTERCEPT, *self.parameters.names)
-        }
-        self.hidden = {name for name, persons in self._persons.items() if persons < least}
+        self.parameters = choose_parameters(design, survey, min_count, rounded=True)
+        self.overall = self._count_rarer_outcome(headcounts["outcomes"][PERSONS])
+        indices = {INTERCEPT: None} | {name: index for index, name in enumerate(design.names)}
+        self._persons = {}
+        for name in (INTERCEPT, *self.parameters.names):
+            in_cells = map(self._count_rarer_outcome, self._compared_cells(indices[name]))
+            self._persons[name] = min([self.overall, *in_cells])
+        self.hidden = {name for name, persons in self._persons.items() if persons < min_count}
         if "apart" in survey:
             shown = self.parameters.active & np.array([name not in self.hidden for name in design.names], bool)
-            check_variation(survey, shown, design.names, least)
+            check_variation(survey, shown, design.names, min_count)
 
-    def _fewest(self, persons: Counts) -> int:
+    def _count_rarer_outcome(self, persons: Counts) -> int:
         """``persons`` has the outcomes on its first axis. Cells without any rows do not count."""
         fewest = persons[NOT_ZERO]
         if self._family == "Binomial":
@@ -136,48 +138,57 @@ class _Terms:
             fewest = np.where(persons[NOT_ONE] > 0, np.minimum(fewest, persons[NOT_ONE]), fewest)
         return int(np.min(fewest, where=persons[ANY] > 0, initial=np.iinfo(np.int64).max))
 
-    def _cells(self, place: int | None) -> Iterator[Counts]:
-        """Yields the persons in the cells that a parameter compares. None is the intercept.
+    def _compared_cells(self, parameter: int | None) -> Iterator[Counts]:
+        """Yields the persons, by outcome, in the cells that a parameter compares. None is the intercept."""
+        yield from self._cells_of_levels(parameter)
+        yield from self._cells_of_numbers(parameter)
 
-        These are its levels and their references, at the reference level of each column with which its term interacts.
+    def _cells_of_levels(self, parameter: int | None) -> Iterator[Counts]:
+        """These are its levels and their references, at the reference level of each column that its term crosses.
+
+        In `stage * arm`, the coefficient of stage III compares stages I and III among the controls.
         """
         design = self._design
-        parts = {} if place is None else {part.factor.column: part for part in design.parameters[place]}
+        parts = {} if parameter is None else {part.factor.column: part for part in design.parameters[parameter]}
         for term in dict.fromkeys(design.terms):
             crossing = design.categorical(term)
             if crossing and parts.keys() <= {factor.column for factor in term}:
-                indices = []
-                for name in crossing:
-                    cells = self._headcounts[f"cells{design.crossings.index((name,))}"]
-                    reference = int(np.flatnonzero(cells[PERSONS, ANY])[0])
-                    part = parts.get(name)
-                    indices.append(
-                        [reference] if part is None else [part.index, *([reference] if part.contrast else [])]
-                    )
+                levels = [self._compared_levels(name, parts.get(name)) for name in crossing]
                 persons = self._headcounts[f"cells{design.crossings.index(crossing)}"][PERSONS]  # by outcome and levels
-                yield persons[(slice(None), *np.ix_(*indices))]
+                yield persons[(slice(None), *np.ix_(*levels))]
+
+    def _compared_levels(self, column: str, part: FactorPart | None) -> list[int]:
+        cells = self._headcounts[f"cells{self._design.crossings.index((column,))}"]
+        reference = int(np.flatnonzero(cells[PERSONS, ANY])[0])
+        if part is None:
+            return [reference]
+        return [part.index, reference] if part.contrast else [part.index]
+
+    def _cells_of_numbers(self, parameter: int | None) -> Iterator[Counts]:
+        """These are the rows in which a numeric parameter is not 0, and those of each value if it has only two."""
         sides = self._headcounts["sides"]
-        (sums, squares) = self._headcounts["powers"]
+        sums, squares = self._headcounts["powers"]
         # n·Σd² = (Σd)² only if all deviations d are equal, that is, with one value on each side of the mean.
         has_two_values = (sides[ROWS, ANY] * squares <= (1 + 1e-9) * sums**2).all(axis=1)
-        for at in design.with_numbers:
-            if at == place:
-                yield self._headcounts["nonzero"][PERSONS, :, at]
-                if has_two_values[at]:  # they are levels in all but name, however they are coded
-                    yield sides[PERSONS, :, at]
-            elif place is None and has_two_values[at]:
+        for index in self._design.with_numbers:
+            if index == parameter:
+                yield self._headcounts["nonzero"][PERSONS, :, index]
+                if has_two_values[index]:  # they are levels in all but name, however they are coded
+                    yield sides[PERSONS, :, index]
+            elif parameter is None and has_two_values[index]:
                 # The intercept is the prediction at 0, which rests on both values unless one of them is 0.
-                side_of_zero = 1 if self._survey["total"][at] < 0 else 0  # above a negative mean, else below
-                side = side_of_zero if self._survey["zeros"][at] else slice(None)
-                yield sides[PERSONS, :, at, side]
+                side_of_zero = 1 if self._survey["total"][index] < 0 else 0  # above a negative mean, else below
+                side = side_of_zero if self._survey["zeros"][index] else slice(None)
+                yield sides[PERSONS, :, index, side]
 
     def check(self, check: ModelCheck, *, weighted: bool) -> None:
         """Raises ProgramError if the published terms fit a few persons."""
         check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._headcounts))
 
-    def rounded(self, exact: Mapping[str, Any]) -> dict[str, Any]:
+    def round_model(self, exact: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the model with its estimates and tests rounded."""
         shown = {name: 0 if name in self.hidden else persons for name, persons in self._persons.items()}
+        # A joint test or a spline's effect rests on the fewest persons of any of its term's coefficients.
         of_term: dict[str, int] = {}
         for name, term in zip(self._design.names, self._design.terms, strict=True):
             if name in self._persons:

@@ -25,25 +25,25 @@ STEPS = (1, 1.5, 2, 3, 4, 5, 6, 8, 10)  # times a power of ten; few, so that a s
 DIGITS = 12  # more would show the error of floating point
 
 
-def to_five(counts: Any) -> Any:
+def round_to_five(counts: Any) -> Any:
     return np.round(counts / COUNT_STEP).astype(np.int64) * COUNT_STEP
 
 
-def rounded_counts(counts: Counts, least: int) -> Any:
+def rounded_counts(counts: Counts, min_count: int) -> Any:
     """Returns the rows of a `Headcount` as nested lists. None stands for few persons, and for rows that round to 0."""
-    rows = to_five(counts[ROWS])
-    return masked(np.asarray(rows), small(counts[PERSONS], least) | (rows == 0) & (counts[ROWS] > 0))
+    rows = round_to_five(counts[ROWS])
+    return masked(np.asarray(rows), small(counts[PERSONS], min_count) | (rows == 0) & (counts[ROWS] > 0))
 
 
-def step_above(least: float) -> float:
-    """Returns the first round step that is at least ``least``, or 0 for 0."""
-    if not least > 0:
+def step_above(minimum: float) -> float:
+    """Returns the first round step that is at least ``minimum``, or 0 for 0."""
+    if not minimum > 0:
         return 0.0
-    power = 10.0 ** math.floor(math.log10(least))
-    return next(snapped(factor * power, 2) for factor in (*STEPS, 15) if factor * power >= least)
+    power = 10.0 ** math.floor(math.log10(minimum))
+    return next(snapped(factor * power, 2) for factor in (*STEPS, 15) if factor * power >= minimum)
 
 
-def nearest(value: float, step: float) -> float:
+def round_to_step(value: float, step: float) -> float:
     return snapped(round(value / step) * step if step else value, DIGITS) + 0.0  # never -0.0
 
 
@@ -83,7 +83,7 @@ def error_step(error: float, persons: float) -> float:
 
 
 def rounded_error(error: float, persons: float) -> float:
-    return nearest(error, error_step(error, persons))
+    return round_to_step(error, error_step(error, persons))
 
 
 def rounded_z(z: float, critical: float, persons: float) -> tuple[float, float]:
@@ -91,6 +91,7 @@ def rounded_z(z: float, critical: float, persons: float) -> tuple[float, float]:
 
     The steps divide the range from ``-critical`` to ``critical`` evenly, and a value moves to the middle of its step.
     So it stays on its side of the critical value. With round steps, a small trial's 5% test can be an 8% test.
+    With 100 persons and 1.96, there are 13 steps of 0.30, so 1.9 becomes 1.81, and 2.0 becomes 2.11.
     """
     step = 2 * critical / math.floor(2 * critical / share_of_error(persons))
     middle = critical + (math.floor((z - critical) / step) + 0.5) * step
@@ -109,6 +110,7 @@ def rounded_estimate(estimate: float, error: float, persons: float) -> dict[str,
 
 
 def rounding_variance(step: Any) -> Any:
+    """Returns the variance of an error that is uniform over one step."""
     return step**2 / 12
 
 

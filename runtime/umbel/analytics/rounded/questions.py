@@ -12,7 +12,7 @@ from umbel.analytics.leverage.questions import ModelMatrix, check_basis
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import is_complete
-from umbel.analytics.persons import Headcount, sum_by_person
+from umbel.analytics.persons import PERSONS, Headcount, sum_by_person
 from umbel.analytics.rows import Batch, Floats, Step, check_array, select_batches, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
@@ -30,19 +30,19 @@ def check_rounded(ctx: QuestionContext) -> None:
         raise Refusal("NotApproved", "the analysis has no rounded results")
 
 
-def used_rows(ctx: QuestionContext, heads: Counts, takes_part: bool) -> dict[str, Any]:
-    """Returns what `basis.rounded_basis` needs. ``heads``: a `Headcount` of the rows that are kept, and dropped."""
+def used_rows(ctx: QuestionContext, headcount: Counts, takes_part: bool) -> dict[str, Any]:
+    """Returns what `basis.rounded_basis` needs. ``headcount``: a `Headcount` of the rows that are kept, and dropped."""
     has_persons = takes_part and table_of(ctx).settings.person is not None
-    return {"silos": takes_part, "personSilos": has_persons, "used": heads * takes_part}
+    return {"silos": takes_part, "personSilos": has_persons, "used": headcount * takes_part}
 
 
 def _kept_and_dropped(
     ctx: QuestionContext, analysis: Analysis, step: Step, names: Sequence[str | None], weights: str | None
 ) -> Counts:
-    heads = Headcount(2)
+    headcount = Headcount(2)
     for batch in select_batches(ctx, analysis, step, filter(None, [*names, weights])):
-        heads.add(batch, ~is_complete(batch, weights))
-    return heads.counts
+        headcount.add(batch, ~is_complete(batch, weights))
+    return headcount.counts
 
 
 def _groups_on_grid(analysis: Analysis, step: Survival, unit: float, length: int) -> int:
@@ -63,23 +63,23 @@ class RoundedQuestions:
         where d is the distance from the mean, divided by the scale. They tell whether a side has only one value.
         """
         check_rounded(ctx)
-        analysis, own = step_of(ctx, step, Glm, Survival)
+        analysis, settings = step_of(ctx, step, Glm, Survival)
         batches: Iterator[tuple[Batch, int, Floats]]
-        if isinstance(own, Glm):
-            model = GlmSpec(analysis, own)
+        if isinstance(settings, Glm):
+            model = GlmSpec(analysis, settings)
             design = model.design
             names = model.columns
             survey = glm_questions.survey_glm(ctx, step, model)
             batches = ((batch, rows, model.outcomes(batch)[0]) for batch, rows, _ in model.batches(ctx))
         else:
-            assert isinstance(own, Survival)
-            design = survival_questions.design_of(analysis, own)
+            assert isinstance(settings, Survival)
+            design = survival_questions.design_of(analysis, settings)
             survey = survival_questions.survey_cox(ctx, step)
-            names = [own.time, own.event, *design.columns]
-            rows_of = survival_questions.cox_batches(ctx, analysis, own)
-            batches = ((batch, rows, batch[own.event]) for batch, rows, _ in rows_of)
+            names = [settings.time, settings.event, *design.columns]
+            rows_of = survival_questions.cox_batches(ctx, analysis, settings)
+            batches = ((batch, rows, batch[settings.event]) for batch, rows, _ in rows_of)
         width = len(design.parameters)
-        means, scales = (check_array(given, (width,))[:, None] for given in (means, scales))
+        means, scales = (check_array(values, (width,))[:, None] for values in (means, scales))
         total = Headcount(3)
         nonzero = Headcount(3, width + 1)
         sides = Headcount(3, width + 1, 2)
@@ -88,17 +88,20 @@ class RoundedQuestions:
         for batch, rows, response in batches if survey["silos"] else ():
             matrix = design.matrix(batch, rows)
             distances = (matrix - means) / scales
-            for at in design.with_numbers:
-                powers[:, at] += [np.bincount(distances[at] > 0, distances[at] ** power, 2) for power in (1, 2)]
+            for index in design.with_numbers:
+                is_above = distances[index] > 0
+                powers[:, index] += [np.bincount(is_above, distances[index] ** power, 2) for power in (1, 2)]
             for outcome, chosen in zip(OUTCOMES, (True, response != 0, response != 1), strict=True):
                 total.add(batch, outcome, where=chosen)
-                for heads, crossing in zip(cells, design.crossings, strict=True):
-                    heads.add(batch, outcome, *(batch[name] for name in crossing), where=chosen)
-                for at in design.with_numbers:
-                    nonzero.add(batch, outcome, at, where=chosen & (matrix[at] != 0))
-                    sides.add(batch, outcome, at, distances[at] > 0, where=chosen)
-        answer = used_rows(ctx, _kept_and_dropped(ctx, analysis, own, names, own.weights), bool(survey["silos"]))
-        answer |= {f"cells{number}": heads.counts for number, heads in enumerate(cells)}
+                for headcount, crossing in zip(cells, design.crossings, strict=True):
+                    headcount.add(batch, outcome, *(batch[name] for name in crossing), where=chosen)
+                for index in design.with_numbers:
+                    nonzero.add(batch, outcome, index, where=chosen & (matrix[index] != 0))
+                    sides.add(batch, outcome, index, distances[index] > 0, where=chosen)
+        answer = used_rows(
+            ctx, _kept_and_dropped(ctx, analysis, settings, names, settings.weights), bool(survey["silos"])
+        )
+        answer |= {f"cells{number}": headcount.counts for number, headcount in enumerate(cells)}
         return answer | {"outcomes": total.counts, "nonzero": nonzero.counts, "sides": sides.counts, "powers": powers}
 
     @question
@@ -113,41 +116,49 @@ class RoundedQuestions:
             return {"lone": 0}
         leverages = ((batch, np.square(basis @ block).sum(axis=0, keepdims=True)) for batch, block in matrix.blocks())
         # The sum of a person's leverages bounds every direction's, and all sums add up to the number of directions.
-        suspects = [at for sums in sum_by_person(ctx, leverages) for at in np.flatnonzero(sums[0] >= span.NEAR_ONE)]
+        suspects = [
+            person for sums in sum_by_person(ctx, leverages) for person in np.flatnonzero(sums[0] >= span.NEAR_ONE)
+        ]
         products = np.zeros((len(suspects), len(basis), len(basis)))
         for batch, block in matrix.blocks() if suspects else ():
             for total, person in zip(products, suspects, strict=True):
                 values = basis @ block[:, batch[PERSON] == person]
                 total += values @ values.T
-        return {"lone": sum(int(np.linalg.eigvalsh(own)[-1] >= span.NEAR_ONE) for own in products)}
+        # The largest eigenvalue of a person's products is their leverage in the worst direction.
+        return {"lone": sum(int(np.linalg.eigvalsh(of_person)[-1] >= span.NEAR_ONE) for of_person in products)}
 
     @question
     def curve_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         check_rounded(ctx)
-        analysis, own = step_of(ctx, step, Survival)
-        heads = _kept_and_dropped(
-            ctx, analysis, own, [own.time, own.event, own.by], own.weights if own.weighted_curves else None
+        analysis, settings = step_of(ctx, step, Survival)
+        headcount = _kept_and_dropped(
+            ctx,
+            analysis,
+            settings,
+            [settings.time, settings.event, settings.by],
+            settings.weights if settings.weighted_curves else None,
         )
-        return used_rows(ctx, heads, bool(heads[-1, 0] >= silo_minimum(ctx)))
+        return used_rows(ctx, headcount, bool(headcount[PERSONS, 0] >= silo_minimum(ctx)))
 
     @question
     def curve_persons(self, ctx: QuestionContext, *, step: int, unit: float, length: int) -> dict[str, Any]:
         """Persons by group and time, rounded up: by the latest of their times, and by that of their first event."""
         takes_part = self.curve_rows(ctx, step=step)["silos"]
-        analysis, own = step_of(ctx, step, Survival)
-        groups = _groups_on_grid(analysis, own, unit, length)
-        counts = np.zeros((groups, 2, length + 1), np.int64)  # the last place has those without a row or an event
+        analysis, settings = step_of(ctx, step, Survival)
+        groups = _groups_on_grid(analysis, settings, unit, length)
+        counts = np.zeros((groups, 2, length + 1), np.int64)  # the last moment has those without a row or an event
         latest, first = (np.full((groups, table_of(ctx).persons), start) for start in (-1, length))
-        for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, own):
-            group = batch[own.by].astype(np.intp) if own.by else np.zeros(rows, np.intp)
-            moments = survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1).astype(np.int64)
-            events = np.where(batch[own.event] == 1, moments, length)
+        for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, settings):
+            group = batch[settings.by].astype(np.intp) if settings.by else np.zeros(rows, np.intp)
+            moments = survival_questions.moments_of(batch[settings.time], unit).clip(0, length - 1).astype(np.int64)
+            events = np.where(batch[settings.event] == 1, moments, length)
             if PERSON in batch:
                 np.maximum.at(latest, (group, batch[PERSON].astype(np.intp)), moments)
                 np.minimum.at(first, (group, batch[PERSON].astype(np.intp)), events)
             else:
                 np.add.at(counts[:, 0], (group, moments), 1)
                 np.add.at(counts[:, 1], (group, events), 1)
+        # A person without a row in a group still has -1 or `length`, which both index the spare last moment.
         for kind, moments in enumerate((latest, first)):
             np.add.at(counts[:, kind], (np.arange(groups)[:, None], moments), 1)
         return {"counts": counts[..., :-1] * takes_part}
@@ -156,17 +167,21 @@ class RoundedQuestions:
     def curve_weights(self, ctx: QuestionContext, *, step: int, unit: float, length: int) -> dict[str, Any]:
         """The weights and their squares by group, censoring or event, and time, and the persons' squares by group."""
         takes_part = self.curve_rows(ctx, step=step)["silos"]
-        analysis, own = step_of(ctx, step, Survival)
-        if not own.weighted_curves:
+        analysis, settings = step_of(ctx, step, Survival)
+        if not settings.weighted_curves:
             raise Refusal("NotApproved", "the step has no weighted curves")
-        groups = _groups_on_grid(analysis, own, unit, length)
+        groups = _groups_on_grid(analysis, settings, unit, length)
         sums, row_squares = np.zeros((2, groups, 2, length))
 
         def weights_by_group() -> Iterator[tuple[Batch, Floats]]:
-            for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, own) if takes_part else ():
-                group = batch[own.by] if own.by else np.zeros(rows)
-                weights = survival_questions.weights_of(own, batch)
-                cell = group, batch[own.event], survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1)
+            for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, settings) if takes_part else ():
+                group = batch[settings.by] if settings.by else np.zeros(rows)
+                weights = survival_questions.weights_of(settings, batch)
+                cell = (
+                    group,
+                    batch[settings.event],
+                    survival_questions.moments_of(batch[settings.time], unit).clip(0, length - 1),
+                )
                 for total, values in (sums, weights), (row_squares, weights**2):
                     np.add.at(total, tuple(axis.astype(np.intp) for axis in cell), values)
                 yield batch, weights * (np.arange(groups)[:, None] == group)

@@ -25,6 +25,7 @@ def robust_variance(weights: Any, squares: Any) -> Floats:
     at_risk = at_risk_of(weights).astype(np.float64)
     per_survivor = _ratio(np.ones(len(at_risk)), weights[CENSORED] + np.append(at_risk[1:], 0))
     gain = np.cumsum(_ratio(weights[EVENT], at_risk) * per_survivor)  # from a row that has had no event so far
+    # Rows that have ended keep the influence that they had then. Those still at risk all have today's gain.
     ended = squares[CENSORED] * gain**2 + squares[EVENT] * (gain - per_survivor) ** 2
     return np.asarray(ended.cumsum() + np.append(at_risk_of(squares)[1:], 0) * gain**2, np.float64)
 
@@ -39,8 +40,9 @@ def robust_log_rank(weights: Any, squares: Any) -> dict[str, Any] | None:
     hazard = _ratio(weights[:, EVENT].sum(axis=0), at_risk.sum(axis=0))
     score = np.zeros(len(weights))
     covariance = np.zeros((len(weights), len(weights)))
-    for own, sums, squared in zip(np.eye(len(weights)), weights, squares, strict=True):
-        excess = own[:, None] - shares
+    for indicator, sums, squared in zip(np.eye(len(weights)), weights, squares, strict=True):
+        # A row's score residual: its group's indicator less the shares at risk, at its event, less what was expected.
+        excess = indicator[:, None] - shares
         censored = -np.cumsum(excess * hazard, axis=1)
         score += excess @ sums[EVENT]
         for kind, residuals in (CENSORED, censored), (EVENT, censored + excess):

@@ -14,7 +14,7 @@ import numpy as np
 
 from umbel.analytics.describe.questions import AnswerLayout, DescribedRows
 from umbel.analytics.persons import sum_by_person
-from umbel.analytics.rounded.numbers import is_dominated, mean_step, nearest
+from umbel.analytics.rounded.numbers import is_dominated, mean_step, round_to_step
 from umbel.analytics.rounded.questions import check_rounded
 from umbel.analytics.rows import Batch, Floats, check_array
 from umbel.sdk.questions import QuestionContext, Refusal, Silos, question
@@ -41,12 +41,14 @@ class WeightQuestions:
             raise Refusal("NotApproved", "the step has no weights")
         names = rows.layout.analysis.described(rows.layout.step)
         return {
-            f"sums{number}": _sums(ctx, rows, name, check_array(center, _shape(rows.layout, name)), scale, unit)
+            f"sums{number}": _sum_column(ctx, rows, name, check_array(center, _shape(rows.layout, name)), scale, unit)
             for number, (name, center, scale) in enumerate(zip(names, centers, scales, strict=True))
         }
 
 
-def _sums(ctx: QuestionContext, rows: DescribedRows, name: str, centers: Floats, scale: float, unit: float) -> Floats:
+def _sum_column(
+    ctx: QuestionContext, rows: DescribedRows, name: str, centers: Floats, scale: float, unit: float
+) -> Floats:
     sums = np.zeros((SUMS, *centers.shape))
     layout = rows.layout
     entries = np.arange(-1, layout.groups)[:, None]
@@ -67,47 +69,51 @@ def _sums(ctx: QuestionContext, rows: DescribedRows, name: str, centers: Floats,
     return sums
 
 
-def weigh(silos: Silos, layout: AnswerLayout, index: int, result: dict[str, Any], least: int) -> None:
+def apply_weights(silos: Silos, layout: AnswerLayout, index: int, result: dict[str, Any], min_count: int) -> None:
     """Gives the columns of ``result`` weighted means, or ``shares``. They lose their percentiles and histograms."""
     columns = result["columns"]
     shapes = [_shape(layout, column["name"]) for column in columns]
 
     def ask(centers: list[Floats], scales: list[float], unit: float) -> list[Floats]:
-        found = silos.sum("describe_weighted", step=index, centers=centers, scales=scales, unit=unit)
-        return [found[f"sums{number}"] for number in range(len(columns))]
+        sums = silos.sum("describe_weighted", step=index, centers=centers, scales=scales, unit=unit)
+        return [sums[f"sums{number}"] for number in range(len(columns))]
 
     # The published numbers are near enough to keep the powers within the range of an answer.
     overall = [column["all"] or {} for column in columns]
-    starts = [np.full(shape, float(own.get("mean", 0))) for own, shape in zip(overall, shapes, strict=True)]
-    scales = [float(own.get("std") or 1) for own in overall]
+    starts = [np.full(shape, float(summary.get("mean", 0))) for summary, shape in zip(overall, shapes, strict=True)]
+    scales = [float(summary.get("std") or 1) for summary in overall]
     first = ask(starts, scales, 1.0)
+    # The first answer gives the means, as start + Σwd / Σw, and the mean weight. The second is centered on them.
     means = [
         start + scale * sums[2] / np.where(sums[0] > 0, sums[0], 1)
         for start, scale, sums in zip(starts, scales, first, strict=True)
     ]
     unit = float(max(sums[0, 0, 0] for sums in first) / result["rows"]) or 1.0
     for column, centers, scale, sums in zip(columns, means, scales, ask(means, scales, unit), strict=True):
-        for at, summary in enumerate([column["all"], *column.get("groups", ())] if column["all"] else ()):
-            lines = [
-                _rounded(mean, scale, own, least) for mean, own in zip(centers[:, at], sums[:, :, at].T, strict=True)
-            ]
-            if "counts" in summary:
-                counted = zip(lines, summary["counts"], strict=True)
-                lines = [{} if count is None else line for line, count in counted]
-                summary["shares"] = [line.get("mean") for line in lines]
-                summary["shareSteps"] = [line.get("step") for line in lines]
-            elif "mean" in summary:
-                for key in ("mean", "std", "standardError", "step", "percentiles", "histogram"):
-                    summary.pop(key, None)
-                summary |= lines[0]
+        summaries = [column["all"], *column.get("groups", ())] if column["all"] else []
+        for entry, summary in enumerate(summaries):
+            of_lines = zip(centers[:, entry], sums[:, :, entry].T, strict=True)
+            _replace_statistics(summary, [_round_moments(mean, scale, line, min_count) for mean, line in of_lines])
     result["weights"] = layout.step.weights
 
 
-def _rounded(mean: float, scale: float, sums: Floats, least: int) -> dict[str, float]:
+def _replace_statistics(summary: dict[str, Any], lines: list[dict[str, float]]) -> None:
+    """``lines`` has the weighted moments of each level, or of the numbers. What was suppressed stays so."""
+    if "counts" in summary:
+        lines = [{} if count is None else line for line, count in zip(lines, summary["counts"], strict=True)]
+        summary["shares"] = [line.get("mean") for line in lines]
+        summary["shareSteps"] = [line.get("step") for line in lines]
+    elif "mean" in summary:
+        for key in ("mean", "std", "standardError", "step", "percentiles", "histogram"):
+            summary.pop(key, None)
+        summary |= lines[0]
+
+
+def _round_moments(mean: float, scale: float, sums: Floats, min_count: int) -> dict[str, float]:
     """The variance is that for sampling weights, as with NumPy's ``aweights``."""
     weight, squared_weight, _, squares, second, fourth = sums
-    if not weight**2 > squared_weight or (least > 1 and is_dominated(second, fourth)):
+    if not weight**2 > squared_weight or (min_count > 1 and is_dominated(second, fourth)):
         return {}
     deviation = scale * math.sqrt(squares / (weight - squared_weight / weight))
     step = mean_step(scale / weight, second, fourth, floor=3 * deviation * squared_weight / weight**2)
-    return {"mean": nearest(mean, step), "std": nearest(deviation, step), "step": step}
+    return {"mean": round_to_step(mean, step), "std": round_to_step(deviation, step), "step": step}
