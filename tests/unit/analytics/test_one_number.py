@@ -373,7 +373,7 @@ def test_a_ratio_has_two_decimals_unless_they_would_mislead(ratios, written):
     ("p", "written"), [(0.0004, "<0.001"), (0.0057, "0.006"), (0.0496, "0.0496"), (0.052, "0.052"), (1, ">0.9")]
 )
 def test_a_p_shows_its_side_of_five_percent(p, written):
-    assert digits.rounded_p(p) == written
+    assert digits.write_rounded_p(p) == written
 
 
 @pytest.mark.parametrize(("count", "written"), [(0, "0 (0%)"), (15, "15 (<1%)"), (99_985, "99,985 (>99%)")])

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import at_place, place_of, rounded_p, trimmed
+from umbel.analytics.report.digits import place_of, trim_zeros, write_number, write_rounded_p
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
 from umbel.analytics.report.effects import write_effect
 from umbel.analytics.report.figures import LINE, effect_axis
-from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, weighting
+from umbel.analytics.report.model_tables import RATIOS, weighting
 from umbel.analytics.report.rounded_cells import Cell, describe_rounding
+from umbel.analytics.report.survival_tables import HAZARD_RATIO
 from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_is
 from umbel.report.charts import RIGHT, WIDE
@@ -22,15 +23,15 @@ SMALLEST = 4
 LARGEST = 12
 
 
-def _terms(words: Wording, step: Json) -> tuple[list[tuple[str, Json]], str | None, str]:
+def _terms(wording: Wording, step: Json) -> tuple[list[tuple[str, Json]], str | None, str]:
     """Returns the entries of ``bySilo`` with their labels, the kind of ratio if they are ratios, and their kind."""
     result = step.get("cox") or step
     entries = result.get("bySilo", ())
     if step["step"] == "describe" or not entries:
-        return [(words.label(entry["term"]), entry) for entry in entries], None, "mean"
+        return [(wording.label(entry["term"]), entry) for entry in entries], None, "mean"
     ratio = HAZARD_RATIO if step["step"] == "survival" else RATIOS.get(step.get("family", ""))
     terms = ModelTerms(result)
-    return [(terms.label(words, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
+    return [(terms.label(wording, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
 
 
 def _lines(entry: Json) -> list[tuple[str, Json]]:
@@ -39,30 +40,30 @@ def _lines(entry: Json) -> list[tuple[str, Json]]:
 
 def _effect(row: Json, ratio: str | None) -> Cell:
     if row["estimate"] is not None and not row["standardError"]:
-        return trimmed(number(row["estimate"]))
+        return trim_zeros(number(row["estimate"]))
     return write_effect(row, ratio)
 
 
-def _measures(found: Json) -> list[str]:
-    tau = at_place(found["tauSquared"], place_of(found["tauSquared"] or 1))
+def _write_measures(heterogeneity: Json) -> list[str]:
+    tau = write_number(heterogeneity["tauSquared"], place_of(heterogeneity["tauSquared"] or 1))
     return [
-        at_place(found["q"], 0),
-        str(found["degreesOfFreedom"]),
-        rounded_p(found["p"]),
-        f"{found['iSquared']:.0%}",
+        write_number(heterogeneity["q"], 0),
+        str(heterogeneity["degreesOfFreedom"]),
+        write_rounded_p(heterogeneity["p"]),
+        f"{heterogeneity['iSquared']:.0%}",
         tau,
     ]
 
 
-def _doubts(label: str, found: Json | None) -> list[str]:
+def _warn_if_borderline(label: str, heterogeneity: Json | None) -> list[str]:
     """Warns if only the rounding may have kept the test from being significant."""
-    if found and found.get("pAtLeast", 0) < 0.05 <= found["p"]:
+    if heterogeneity and heterogeneity.get("pAtLeast", 0) < 0.05 <= heterogeneity["p"]:
         return [f"{label}: without rounding, p could be below 0.05."]
     return []
 
 
-def _why_hidden(words: Wording, step: Json, kind: str) -> str:
-    causes = [f"it rests on fewer than {words.least} {words.unit} or events"]
+def _why_hidden(wording: Wording, step: Json, kind: str) -> str:
+    causes = [f"it rests on fewer than {wording.min_count} {wording.unit} or events"]
     if kind != "mean":
         causes.append("its rows do not fit the same model")
     if (step.get("cox") or step).get("notCollected"):
@@ -70,8 +71,8 @@ def _why_hidden(words: Wording, step: Json, kind: str) -> str:
     return f"{HIDDEN} Suppressed: {', or '.join(causes)}."
 
 
-def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
-    entries, ratio, kind = _terms(words, step)
+def tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
+    entries, ratio, kind = _terms(wording, step)
     if not entries:
         return
     rows: list[list[Cell]] = []
@@ -79,40 +80,40 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
     for label, entry in entries:
         rows += [
             [label, "", ""],
-            *([f" {name}", count(own["rows"]), _effect(own, ratio)] for name, own in _lines(entry)),
+            *([f" {name}", count(row["rows"]), _effect(row, ratio)] for name, row in _lines(entry)),
         ]
-        found = entry["heterogeneity"]
-        if found:
-            measures.append([label, *_measures(found), found["mostDifferent"] or ""])
-    notes = [OWN_ROWS, *weighting(words, step.get("cox") or step)]
+        heterogeneity = entry["heterogeneity"]
+        if heterogeneity:
+            measures.append([label, *_write_measures(heterogeneity), heterogeneity["mostDifferent"] or ""])
+    notes = [OWN_ROWS, *weighting(wording, step.get("cox") or step)]
     if any(HIDDEN in row for row in rows):
-        notes.append(_why_hidden(words, step, kind))
+        notes.append(_why_hidden(wording, step, kind))
     yield ReportTable.from_cells(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
     if measures:
         notes = [
             f"Cochran's Q, and DerSimonian and Laird's tau²{' of the logarithm' if ratio else ''}, from the silos that "
             "have an interval. If one differs most, check its units and codes first.",
-            *(doubt for label, entry in entries for doubt in _doubts(label, entry["heterogeneity"])),
+            *(doubt for label, entry in entries for doubt in _warn_if_borderline(label, entry["heterogeneity"])),
             OF_ROUNDED,
         ]
         yield ReportTable("Heterogeneity", ["", "Q", "df", "p", "I²", "tau²", "differs most"], measures, notes)
 
 
-def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
-    entries, ratio, kind = _terms(words, step)
+def forests(wording: Wording, step: Json) -> Iterator[ReportFigure]:
+    entries, ratio, kind = _terms(wording, step)
     result = step.get("cox") or step
     model = [f"Model: {result['formula']}."] if "formula" in result else []
-    context = [*model, words.basis(result), *weighting(words, result), OWN_ROWS]
+    context = [*model, wording.basis(result), *weighting(wording, result), OWN_ROWS]
     for label, entry in entries:
         if sum(row["estimate"] is not None for row in entry["silos"]) > 1:
             note = "A square's area grows with the silo's precision. The diamond is the estimate from the pooled rows."
-            found = entry["heterogeneity"]
-            if found:
-                q, freedom, p, share, tau = _measures(found)
+            heterogeneity = entry["heterogeneity"]
+            if heterogeneity:
+                q, freedom, p, share, tau = _write_measures(heterogeneity)
                 note = f"Heterogeneity: Q = {q}, {freedom} df, {p_is(p)}, I² = {share}, tau² = {tau}. {note}"
-                note = " ".join([note, *_doubts(label, found), OF_ROUNDED])
+                note = " ".join([note, *_warn_if_borderline(label, heterogeneity), OF_ROUNDED])
             if any(row["estimate"] is None for row in entry["silos"]):
-                note += f" {_why_hidden(words, step, kind)}"
+                note += f" {_why_hidden(wording, step, kind)}"
             note = " ".join([note, *describe_rounding(_effect(row, ratio) for _, row in _lines(entry))])
             height = LINE * (len(entry["silos"]) + 2) + 24
             body = list(_forest(entry, ratio, kind))
@@ -125,9 +126,9 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
     ends = [row[key] for _, row in lines for key in ("estimate", "low", "high") if row[key] is not None]
     x, axis = effect_axis(ends, ratio, bottom, has_null=kind != "mean")
     yield from [*axis, text(WIDE - 90, 14, f"{kind} (95% CI)", "end"), text(WIDE - RIGHT, 14, "rows", "end")]
-    least_error = min(filter(None, (row["standardError"] for row in entry["silos"])), default=0)
-    for at, (name, row) in enumerate(lines):
-        y = LINE * (at + 1.5)
+    min_error = min(filter(None, (row["standardError"] for row in entry["silos"])), default=0)
+    for index, (name, row) in enumerate(lines):
+        y = LINE * (index + 1.5)
         yield text(0, y + 4, name, "start", "ink")
         yield text(WIDE - 90, y + 4, str(_effect(row, ratio)), "end", "ink")
         yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
@@ -136,11 +137,11 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
         low, middle, high = (
             x(row["estimate"] if row[key] is None else row[key]) for key in ("low", "estimate", "high")
         )
-        if name == ALL:
+        if name == ALL:  # a diamond as wide as the interval
             corners = (min(low, middle - 2), y), (middle, y - 7), (max(high, middle + 2), y), (middle, y + 7)
             points = " ".join(f"{across:.1f},{down:.1f}" for across, down in corners)
             yield f'<polygon class="{color(1)}" fill="currentColor" points="{points}"/>'
         else:
-            side = max(SMALLEST, LARGEST * least_error / (row["standardError"] or least_error or 1))
+            side = max(SMALLEST, LARGEST * min_error / (row["standardError"] or min_error or 1))
             yield line(low, y, high, y, f"line {color(0)}")
             yield box(middle - side / 2, y - side / 2, side, side, color(0), name)

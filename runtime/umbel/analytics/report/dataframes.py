@@ -32,11 +32,11 @@ MISSING = "(missing)"
 def frames(result: Json) -> dict[str, Any]:
     """Returns the tables by name, like ``glm`` and ``describe.levels``. A second step of a kind is ``glm2``.
 
-    A frame's ``attrs`` have the numbers of silos and rows behind it.
+    A frame's ``attrs`` have the numbers of silos and rows source it.
     """
     import pandas as pd  # an extra
 
-    found = {}
+    tables = {}
     kinds = []
     for step in result["steps"]:
         kind = step["step"]
@@ -45,16 +45,17 @@ def frames(result: Json) -> dict[str, Any]:
         for suffix, index, records in () if "failed" in step else PARTS[kind](step):
             if records:
                 frame = pd.DataFrame(records)
+                # Counts stay integers even if some are missing. A matrix's columns have the user's names.
                 counts = [
                     column
                     for column in frame
                     if column in COUNTS and column not in index and not suffix.endswith(MATRICES)
                 ]
                 frame = frame.astype(dict.fromkeys(counts, "Int64")).set_index(index)
-                behind = step["cox"] if suffix.startswith(".cox") else step
-                frame.attrs = {key: behind[key] for key in BASIS if key in behind}
-                found[name + suffix] = frame
-    return found
+                source = step["cox"] if suffix.startswith(".cox") else step
+                frame.attrs = {key: source[key] for key in BASIS if key in source}
+                tables[name + suffix] = frame
+    return tables
 
 
 def _describe(step: Json) -> Iterator[Part]:
@@ -65,17 +66,17 @@ def _describe(step: Json) -> Iterator[Part]:
     bins = []
     for column in step["columns"]:
         for group, summary in zip(groups, [column["all"] or {}, *column.get("groups", ())], strict=False):
-            place = {"column": column["name"], "group": group}
+            keys = {"column": column["name"], "group": group}
             values = {key: summary.get(key) for key in ("count", "missing", "mean", "std")}
-            values |= {f"{own['percent']:g}%": own["value"] for own in summary.get("percentiles", ())}
-            summaries.append(place | {"silos": column["silos"]} | values)
+            values |= {f"{entry['percent']:g}%": entry["value"] for entry in summary.get("percentiles", ())}
+            summaries.append(keys | {"silos": column["silos"]} | values)
             counted = zip(column.get("levels", ()), summary.get("counts", ()), strict=False)
-            own_levels = [place | {"level": str(level), "count": count} for level, count in counted]
-            for record, share in zip(own_levels, summary.get("shares", ()), strict=False):
+            records = [keys | {"level": str(level), "count": count} for level, count in counted]
+            for record, share in zip(records, summary.get("shares", ()), strict=False):
                 record["share"] = share
-            levels += own_levels
-            percentiles += [place | own for own in summary.get("percentiles", ())]
-            bins += [place | own for own in summary.get("histogram", ())]
+            levels += records
+            percentiles += [keys | entry for entry in summary.get("percentiles", ())]
+            bins += [keys | entry for entry in summary.get("histogram", ())]
     yield "", ["column", "group"], summaries
     yield ".levels", ["column", "group", "level"], levels
     yield ".percentiles", ["column", "group", "percent"], percentiles
@@ -83,7 +84,7 @@ def _describe(step: Json) -> Iterator[Part]:
     yield (
         ".comparisons",
         ["column"],
-        [{"column": own["name"], "smd": own["smd"]} | (own.get("test") or {}) for own in compared],
+        [{"column": column["name"], "smd": column["smd"]} | (column.get("test") or {}) for column in compared],
     )
     yield from _by_silo(step)
     yield ".histograms", ["column", "group"], bins
@@ -92,10 +93,10 @@ def _describe(step: Json) -> Iterator[Part]:
         ["table", "row", "column"],
         [cell for crosstab in step["crosstabs"] for cell in _cells(crosstab)],
     )
-    found = step.get("correlations")
-    if found:
-        names = found["columns"]
-        lines = zip(names, found["values"], strict=True)
+    correlations = step.get("correlations")
+    if correlations:
+        names = correlations["columns"]
+        lines = zip(names, correlations["values"], strict=True)
         yield ".correlations", [""], [{"": name} | dict(zip(names, row, strict=True)) for name, row in lines]
 
 
@@ -112,7 +113,8 @@ def _model(model: Json, prefix: str = "") -> Iterator[Part]:
     yield f"{prefix}.jointTests", ["term", "hypothesis"], model.get("jointTests", [])
     yield f"{prefix}.proportionalHazards", ["term"], model.get("proportionalHazards", [])
     yield from _by_silo(model, prefix)
-    effects = [{"reference": own["reference"]} | knot for own in model.get("splines", ()) for knot in own["effects"]]
+    splines = model.get("splines", ())
+    effects = [{"reference": spline["reference"]} | knot for spline in splines for knot in spline["effects"]]
     yield f"{prefix}.splines", ["term", "at"], effects
     names = [row["term"] for row in model["coefficients"]]
     lines = zip(names, model.get("covariance") or (), strict=False)
@@ -121,21 +123,24 @@ def _model(model: Json, prefix: str = "") -> Iterator[Part]:
 
 def _by_silo(result: Json, prefix: str = "") -> Iterator[Part]:
     entries = result.get("bySilo", ())
-    yield f"{prefix}.bySilo", ["term", "silo"], [{"term": it["term"]} | row for it in entries for row in it["silos"]]
-    measures = [{"term": it["term"]} | it["heterogeneity"] for it in entries if it["heterogeneity"]]
+    estimates = [{"term": entry["term"]} | row for entry in entries for row in entry["silos"]]
+    yield f"{prefix}.bySilo", ["term", "silo"], estimates
+    measures = [{"term": entry["term"]} | entry["heterogeneity"] for entry in entries if entry["heterogeneity"]]
     yield f"{prefix}.heterogeneity", ["term"], measures
 
 
 def _survival(step: Json) -> Iterator[Part]:
-    curves = [(ALL if curve["level"] is None else str(curve["level"]), curve) for curve in step["curves"]]
-    yield (
-        "",
-        ["group"],
-        [{"group": at} | {key: curve[key] for key in OF_CURVE if key in curve} for at, curve in curves],
-    )
-    yield ".curves", ["group", "time"], [{"group": at} | point for at, curve in curves for point in curve["points"]]
-    entries = [{"group": at} | entry for at, curve in curves for entry in curve.get("times", ())]
-    yield ".times", ["group", "time"], entries
+    summaries = []
+    points = []
+    times = []
+    for curve in step["curves"]:
+        group = {"group": ALL if curve["level"] is None else str(curve["level"])}
+        summaries.append(group | {key: curve[key] for key in OF_CURVE if key in curve})
+        points += [group | point for point in curve["points"]]
+        times += [group | entry for entry in curve.get("times", ())]
+    yield "", ["group"], summaries
+    yield ".curves", ["group", "time"], points
+    yield ".times", ["group", "time"], times
     yield ".logRank", ["by"], [{"by": step["by"]} | step["logRank"]] if step["logRank"] else []
     yield from _model(step["cox"], ".cox") if step["cox"] else ()
 

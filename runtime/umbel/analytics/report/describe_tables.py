@@ -5,26 +5,26 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
-from umbel.analytics.report.digits import at_place, last_place, max_distance, trimmed
+from umbel.analytics.report.digits import last_place, max_distance, trim_zeros, write_number
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell, percent_cell
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number
 
 QUARTILES = (25, 50, 75)
 TESTS = {"ChiSquared": "Pearson's chi-squared test", "WelchT": "Welch's t test", "WelchAnova": "Welch's ANOVA"}
 COMPARISONS = {"smd": "SMD", "test": "p"}
-LEAST_EXPECTED = 5
+MIN_EXPECTED = 5
 BALANCED = 0.1  # the usual limit of a negligible SMD
 MOMENTS = "mean (SD)"
 ABOVE_ZERO = 1e-300  # the bound of an interval that lies between 0 and all positive numbers
 
 
-def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
-    yield _baseline(words, step)
+def tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
+    yield _table_one(wording, step)
     for crosstab in step["crosstabs"]:
-        yield _crosstab(words, crosstab)
+        yield _crosstab(wording, crosstab)
     correlations = step.get("correlations")
     if correlations:
-        names = [words.label(name) for name in correlations["columns"]]
+        names = [wording.label(name) for name in correlations["columns"]]
         max_error = correlations.get("maxError", 0)
         cells = [[_correlation(cell, max_error) for cell in row] for row in correlations["values"]]
         rows = [[name, *row] for name, row in zip(names, cells, strict=True)]
@@ -32,7 +32,7 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
             "Correlations",
             ["", *names],
             rows,
-            ["Pearson's r, from the rows that have both values.", *words.signs(rows)],
+            ["Pearson's r, from the rows that have both values.", *wording.signs(rows)],
         )
 
 
@@ -42,67 +42,71 @@ def _correlation(value: float | None, max_error: float) -> Cell:
     if not max_error:
         return f"{value:.2f}"
     error = max_distance(value, -2, value - max_error, value + max_error)
-    return RoundedCell(at_place(value, -2), error, "a correlation")
+    return RoundedCell(write_number(value, -2), error, "a correlation")
 
 
-def _baseline(words: Wording, step: Json) -> ReportTable:
+def _table_one(wording: Wording, step: Json) -> ReportTable:
     groups = step.get("groups", [])
     sizes = [step["rows"], *(group["rows"] for group in groups)]
     rows: list[list[Cell]] = [["rows", *map(count, sizes)]]
     notes = []
     for column in step["columns"]:
-        label = words.label(column["name"])
-        rows.append([label, *[""] * len(sizes), *_comparison(words, column)])
+        label = wording.label(column["name"])
+        rows.append([label, *[""] * len(sizes), *_comparison(wording, column)])
         if column["all"] is None:
             rows.append([" not released", *[ABSENT] * len(sizes)])
-            notes.append(f"{label}: too few silos ({column['silos']}) have {words.silo_minimum} values or more.")
+            notes.append(f"{label}: too few silos ({column['silos']}) have {wording.silo_minimum} values or more.")
             continue
-        rows += _lines(words, column, sizes)
+        rows += _lines(wording, column, sizes)
         if column["silos"] < step["silos"]:
-            kept = (
-                f"; a silo's values count as missing if it has fewer than {words.silo_minimum}"
+            withheld = (
+                f"; a silo's values count as missing if it has fewer than {wording.silo_minimum}"
                 if column["withholding"]
                 else ""
             )
-            notes.append(f"{label}: values from {column['silos']} silos{kept}.")
+            notes.append(f"{label}: values from {column['silos']} silos{withheld}.")
     if step.get("weights"):
-        notes.append(f"Means, shares and SMDs are weighted by {words.label(step['weights'])}. Counts of rows are not.")
+        notes.append(
+            f"Means, shares and SMDs are weighted by {wording.label(step['weights'])}. Counts of rows are not."
+        )
     elif any("levels" not in column and column["all"] for column in step["columns"]):
-        size = f" of at least {words.least} rows" if words.least > 1 else ""
+        size = f" of at least {wording.min_count} rows" if wording.min_count > 1 else ""
         notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
-    if words.is_rounded:
+    if wording.is_rounded:
         notes.append("Counts are rounded to five.")
     if any(sign in str(cell) for row in rows for cell in row[1 : 1 + len(sizes)] for sign in ("[<", ", ≥")):
         notes.append("With < or ≥, a percentile is only bounded, because too few values lie beyond it to say more.")
-    head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
+    head = ["", "all", *(wording.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
     rows = [[*row, *[""] * (len(head) - len(row))] for row in rows]
     title = "Weighted summary" if step.get("weights") else "Summary"
-    title += f" by {words.label(step['by'])}" if groups else ""
-    return ReportTable.from_cells(title, head, rows, [*words.signs(rows), *notes, *_comparison_notes(words, step)])
+    title += f" by {wording.label(step['by'])}" if groups else ""
+    return ReportTable.from_cells(title, head, rows, [*wording.signs(rows), *notes, *_comparison_notes(wording, step)])
 
 
-def _comparison(words: Wording, column: Json) -> Iterator[Cell]:
+def _comparison(wording: Wording, column: Json) -> Iterator[Cell]:
     """Yields the standardized difference and the p-value, if the result has them."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     hidden = any(None in (group["count"], *group.get("counts", [group.get("mean")])) for group in groups)
-    instead = HIDDEN if hidden else ABSENT
+    placeholder = HIDDEN if hidden else ABSENT
     if "smdAtLeast" in column and len(groups) > 1:
-        yield _rounded_smd(words, column)
+        yield _rounded_smd(wording, column)
     elif "smd" in column:
-        yield instead if column["smd"] is None else f"{column['smd']:.3f}"
+        yield placeholder if column["smd"] is None else f"{column['smd']:.3f}"
     if "test" in column:
-        yield words.p(column["test"]["p"]) if column["test"] else instead
+        yield wording.p(column["test"]["p"]) if column["test"] else placeholder
 
 
-def _rounded_smd(words: Wording, column: Json) -> Cell:
+def _rounded_smd(wording: Wording, column: Json) -> Cell:
     """None stands for infinity, unless the lower bound is None too."""
     smd = column["smd"]
     if smd is None:
         return HIDDEN if column["smdAtLeast"] is None else ABSENT
     if column["smdAtMost"] is None:
-        return RoundedCell(at_place(smd, -2), math.inf, "an SMD", f"for {words.label(column['name'])}")
-    return RoundedCell(at_place(smd, -2), max_distance(smd, -2, column["smdAtLeast"], column["smdAtMost"]), "an SMD")
+        return RoundedCell(write_number(smd, -2), math.inf, "an SMD", f"for {wording.label(column['name'])}")
+    return RoundedCell(
+        write_number(smd, -2), max_distance(smd, -2, column["smdAtLeast"], column["smdAtMost"]), "an SMD"
+    )
 
 
 def _may_hide_imbalance(column: Json) -> bool:
@@ -112,55 +116,55 @@ def _may_hide_imbalance(column: Json) -> bool:
     return bool(round(column["smd"], 2) <= BALANCED < column["smdAtMost"])
 
 
-def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
+def _comparison_notes(wording: Wording, step: Json) -> Iterator[str]:
     if any("smd" in column for column in step["columns"]):
         largest = ", the largest between two groups" if len(step["groups"]) > 2 else ""
         yield f"SMD: absolute standardized mean difference{largest}, without missing values."
     if any("smdAtLeast" in column and column["smdAtLeast"] is None for column in step["columns"]):
         yield "An SMD is suppressed if the exact one could be anything from below 0.1 to above 0.8."
-    doubtful = [words.label(column["name"]) for column in step["columns"] if _may_hide_imbalance(column)]
+    doubtful = [wording.label(column["name"]) for column in step["columns"] if _may_hide_imbalance(column)]
     if doubtful:
         yield f"Without rounding, the SMD could be above {BALANCED} for {', '.join(doubtful)}."
-    tests = {words.label(column["name"]): column["test"] for column in step["columns"] if column.get("test")}
+    tests = {wording.label(column["name"]): column["test"] for column in step["columns"] if column.get("test")}
     if step.get("testsOmitted"):
         yield "No tests: they need independent rows, and some persons have several. Compare the groups with a model."
     if tests:
-        adapted = ", adapted to the rounding" if words.is_rounded else ""
+        adapted = ", adapted to the rounding" if wording.is_rounded else ""
         yield f"p: {' or '.join(dict.fromkeys(TESTS[test['method']] for test in tests.values()))}{adapted}."
-    if words.is_rounded and tests:
+    if wording.is_rounded and tests:
         yield "These tests use the rounded numbers, which can move p across 0.05. Test a trial's outcome with a model."
-    sparse = [name for name, test in tests.items() if test.get("leastExpected", LEAST_EXPECTED) < LEAST_EXPECTED]
+    sparse = [name for name, test in tests.items() if test.get("leastExpected", MIN_EXPECTED) < MIN_EXPECTED]
     if sparse:
-        verb = "may be" if words.is_rounded else "is"
-        yield f"An expected count {verb} below {LEAST_EXPECTED}, so p is unreliable for {', '.join(sparse)}."
+        verb = "may be" if wording.is_rounded else "is"
+        yield f"An expected count {verb} below {MIN_EXPECTED}, so p is unreliable for {', '.join(sparse)}."
 
 
-def _lines(words: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[Cell]]:
+def _lines(wording: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[Cell]]:
     summaries = [column["all"], *column.get("groups", ())]
     totals = list(zip(summaries, sizes, strict=True))
-    for at, level in enumerate(column.get("levels", ())):
-        yield [f" {level}", *(_level(words, summary, at, total) for summary, total in totals)]
+    for index, level in enumerate(column.get("levels", ())):
+        yield [f" {level}", *(_level(wording, summary, index, total) for summary, total in totals)]
     if "levels" not in column:
-        found = _statistics(words.label(column["name"]), summaries)
-        for name in found[0] or [MOMENTS]:
+        by_group = _statistics(wording.label(column["name"]), summaries)
+        for name in by_group[0] or [MOMENTS]:
             absent = [ABSENT if summary["count"] == 0 else HIDDEN for summary in summaries]
-            cells = [cell.get(name, instead) for cell, instead in zip(found, absent, strict=True)]
+            cells = [group.get(name, placeholder) for group, placeholder in zip(by_group, absent, strict=True)]
             if str(cells[0]) != f"{HIDDEN}, {HIDDEN}":  # a small study has no percentiles 5 and 95
                 yield [f" {name}", *cells]
     if column["all"]["missing"] != 0:
-        yield [" missing", *(words.count_of(summary["missing"], total) for summary, total in totals)]
+        yield [" missing", *(wording.count_of(summary["missing"], total) for summary, total in totals)]
 
 
-def _level(words: Wording, summary: Json, at: int, total: int | None) -> Cell:
+def _level(wording: Wording, summary: Json, index: int, total: int | None) -> Cell:
     if "shares" not in summary or summary["count"] == 0:
         cells = [cell for cell in (*summary["counts"], summary["missing"]) if cell != 0]
-        if words.is_rounded and summary["counts"][at] and len(cells) == 1:  # the other cells' 0 is exact
+        if wording.is_rounded and summary["counts"][index] and len(cells) == 1:  # the other cells' 0 is exact
             return f"{cells[0]:,} (100%)"
-        return words.count_of(summary["counts"][at], total)
-    if summary["shares"][at] is None:
+        return wording.count_of(summary["counts"][index], total)
+    if summary["shares"][index] is None:
         return HIDDEN
-    step = summary["shareSteps"][at] if "shareSteps" in summary else 0.01  # Umbel 0.4 did not store it
-    return percent_cell(summary["shares"][at], step / 2)
+    step = summary["shareSteps"][index] if "shareSteps" in summary else 0.01  # Umbel 0.4 did not store it
+    return percent_cell(summary["shares"][index], step / 2)
 
 
 def _statistics(label: str, summaries: Sequence[Json]) -> list[dict[str, Cell]]:
@@ -205,7 +209,7 @@ def _rounded_statistics(subject: str, summary: Json, mean_place: int, percentile
         return {}
     moments = summary["mean"], summary["std"]
     slack = summary["step"] / 2
-    text = "{} ({})".format(*(at_place(value, mean_place) for value in moments))
+    text = "{} ({})".format(*(write_number(value, mean_place) for value in moments))
     error = max(max_distance(value, mean_place, value - slack, value + slack) for value in moments)
     cells: dict[str, Cell] = {MOMENTS: RoundedCell(text, error, "a mean or SD", subject)}
 
@@ -213,7 +217,7 @@ def _rounded_statistics(subject: str, summary: Json, mean_place: int, percentile
     errors = {}
     for entry in summary.get("percentiles", ()):
         if entry["value"] is not None:
-            texts[entry["percent"]] = at_place(entry["value"], percentile_place)
+            texts[entry["percent"]] = write_number(entry["value"], percentile_place)
             errors[entry["percent"]] = max_distance(entry["value"], percentile_place, entry["low"], entry["high"])
     for name, template, percents in _percentile_lines(summary):
         text = template.format(*(texts.get(percent, HIDDEN) for percent in percents))
@@ -223,27 +227,29 @@ def _rounded_statistics(subject: str, summary: Json, mean_place: int, percentile
     return cells
 
 
-def _percentile(found: Json, deviation: float | None) -> str:
+def _percentile(entry: Json, deviation: float | None) -> str:
+    """Writes the estimate of an exact result, or else the one bound that it has."""
     for key, sign, at_zero in (("value", "", "0"), ("high", "<", "≤0"), ("low", "≥", ">0")):
-        if found[key] == ABOVE_ZERO:
+        if entry[key] == ABOVE_ZERO:
             return at_zero
-        value = found[key]
+        value = entry[key]
         if value is not None:  # outliers may make the deviation far larger than the value
-            return sign + trimmed(number(value, min(deviation or 0, abs(value))))
+            return sign + trim_zeros(number(value, min(deviation or 0, abs(value))))
     return HIDDEN
 
 
-def _crosstab(words: Wording, crosstab: Json) -> ReportTable:
-    title = f"{words.label(crosstab['rows'])} by {words.label(crosstab['columns'])}"
+def _crosstab(wording: Wording, crosstab: Json) -> ReportTable:
+    title = f"{wording.label(crosstab['rows'])} by {wording.label(crosstab['columns'])}"
     if crosstab["counts"] is None:
-        return ReportTable(title, [], [], [f"Not released: too few silos have {words.silo_minimum} values or more."])
-    across = [*(words.group(crosstab["columns"], level) for level in crosstab["columnLevels"]), "missing"]
-    kept = [at for at, total in enumerate(crosstab["columnTotals"]) if at < len(across) - 1 or total != 0]
+        return ReportTable(title, [], [], [f"Not released: too few silos have {wording.silo_minimum} values or more."])
+    across = [*(wording.group(crosstab["columns"], level) for level in crosstab["columnLevels"]), "missing"]
+    # The last column and the last row count missing values, and are left out if there are none.
+    kept = [index for index, total in enumerate(crosstab["columnTotals"]) if index < len(across) - 1 or total != 0]
     lines = list(zip([*crosstab["rowLevels"], "missing"], crosstab["counts"], crosstab["rowTotals"], strict=True))
     rows = [
-        [str(level), *(count(cells[at]) for at in kept), count(total)]
+        [str(level), *(count(cells[index]) for index in kept), count(total)]
         for level, cells, total in (lines if lines[-1][2] != 0 else lines[:-1])
     ]
-    rows.append(["all", *(count(crosstab["columnTotals"][at]) for at in kept), ""])
-    head = [words.label(crosstab["rows"]), *(across[at] for at in kept), "all"]
-    return ReportTable(title, head, rows, list(words.signs(rows)))
+    rows.append(["all", *(count(crosstab["columnTotals"][index]) for index in kept), ""])
+    head = [wording.label(crosstab["rows"]), *(across[index] for index in kept), "all"]
+    return ReportTable(title, head, rows, list(wording.signs(rows)))

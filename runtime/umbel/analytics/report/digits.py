@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 
-def at_place(value: float, place: int) -> str:
+def write_number(value: float, place: int) -> str:
     value = round(value, -place) + 0.0
     if value and not -8 <= place <= 9:
         return f"{value:.{max(0, place_of(abs(value)) - place)}e}"
@@ -30,7 +30,7 @@ def max_distance(value: float, place: int, low: float, high: float) -> float:
     return max(written - low, high - written)
 
 
-def trimmed(text: str) -> str:
+def trim_zeros(text: str) -> str:
     return text.rstrip("0").rstrip(".") if "." in text and "e" not in text else text
 
 
@@ -43,14 +43,14 @@ def error_slack(error: float, step: float) -> float:
 
 
 def lower_bound(value: float, place: int) -> str:
-    return at_place(math.floor(value / 10.0**place + 1e-6) * 10.0**place, place)
+    return write_number(math.floor(value / 10.0**place + 1e-6) * 10.0**place, place)
 
 
 def upper_bound(value: float, place: int) -> str:
-    return at_place(math.ceil(value / 10.0**place - 1e-6) * 10.0**place, place)
+    return write_number(math.ceil(value / 10.0**place - 1e-6) * 10.0**place, place)
 
 
-def rounded_p(p: float) -> str:
+def write_rounded_p(p: float) -> str:
     """Writes one digit, or more to show on which side of 0.05 it lies."""
     if p < 0.001:
         return "<0.001"

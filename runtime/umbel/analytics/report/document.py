@@ -10,7 +10,8 @@ from dataclasses import replace
 from umbel.analytics.report import by_silo, figures, survival_figure
 from umbel.analytics.report.console import TABLES
 from umbel.analytics.report.drawing import ReportFigure
-from umbel.analytics.report.model_tables import COX, HAZARD_RATIO, RATIOS
+from umbel.analytics.report.model_tables import RATIOS
+from umbel.analytics.report.survival_tables import COX, HAZARD_RATIO
 from umbel.analytics.report.wording import Json, ReportTable, Wording
 from umbel.common.silo_rows import SiloRow
 from umbel.report import parts
@@ -38,25 +39,25 @@ svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: curr
 
 def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     """Returns the report as HTML. ``name`` is the job's name."""
-    words = Wording(result)
-    rules = words.rules() + ("" if words.is_rounded else " result.json has every number at full precision.")
+    wording = Wording(result)
+    rules = wording.rules() + ("" if wording.is_rounded else " result.json has every number at full precision.")
     state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
     footer = "A group, a level or a filter can still cover the rows of a single silo. Check that before sharing."
-    sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
+    sections = [_section(wording, number, step) for number, step in enumerate(result["steps"], 1)]
     sections += [*silos_section(silos), parts.section("About these numbers", rules, [])]
-    return parts.page(name, STYLE + parts.header(name, *state, words.extent()), sections, footer)
+    return parts.page(name, STYLE + parts.header(name, *state, wording.extent()), sections, footer)
 
 
-def _section(words: Wording, number: int, step: Json) -> str:
+def _section(wording: Wording, number: int, step: Json) -> str:
     if "failed" in step:
-        return parts.section(words.heading(number, step), "", []) + _note(words.basis(step))
-    shown = [part for part in _pooled(words, step) if is_in_report(part)]
+        return parts.section(wording.heading(number, step), "", []) + _note(wording.basis(step))
+    shown = [part for part in _pooled_exhibits(wording, step) if is_in_report(part)]
     has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
-    note = figures.about_bins(words) if has_histograms else ""
-    section = parts.section(words.heading(number, step), words.basis(step), _markup(shown)) + _note(note)
-    own = _markup(_by_silo(words, step))
-    if own:
-        section += parts.section(f"{words.heading(number, step)}, by silo", "", own)
+    note = figures.about_bins(wording) if has_histograms else ""
+    section = parts.section(wording.heading(number, step), wording.basis(step), _markup(shown)) + _note(note)
+    silo_markup = _markup(_silo_exhibits(wording, step))
+    if silo_markup:
+        section += parts.section(f"{wording.heading(number, step)}, by silo", "", silo_markup)
     return section
 
 
@@ -68,27 +69,27 @@ def is_in_report(part: ReportTable | ReportFigure) -> bool:
     return isinstance(part, ReportTable) or not part.is_only_exported
 
 
-def exhibits(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+def exhibits(wording: Wording, step: Json) -> list[ReportTable | ReportFigure]:
     """Returns the tables and figures of a step that has not failed, in the report's order."""
-    return [*_pooled(words, step), *_by_silo(words, step)]
+    return [*_pooled_exhibits(wording, step), *_silo_exhibits(wording, step)]
 
 
-def _by_silo(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
-    return [*by_silo.tables(words, step), *by_silo.forests(words, step)]
+def _silo_exhibits(wording: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+    return [*by_silo.tables(wording, step), *by_silo.forests(wording, step)]
 
 
-def _pooled(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
-    tables = list(TABLES[step["step"]](words, step))
+def _pooled_exhibits(wording: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+    tables = list(TABLES[step["step"]](wording, step))
     if step["step"] == "describe":
-        return [*tables, *figures.histograms(words, step)]
+        return [*tables, *figures.histograms(wording, step)]
     if step["step"] == "glm":
-        return [*tables, *figures.forest(words, step, RATIOS.get(step["family"]), tables[0])]
+        return [*tables, *figures.forest(wording, step, RATIOS.get(step["family"]), tables[0])]
     if step["step"] == "survival":
-        first = replace(tables[0], notes=[*tables[0].notes, *survival_figure.missing_curves(words, step)])
+        first = replace(tables[0], notes=[*tables[0].notes, *survival_figure.missing_curves(wording, step)])
         models = [table for table in tables if table.title.startswith(COX)]
-        forest = figures.forest(words, step["cox"], HAZARD_RATIO, models[0]) if models else ()
-        return [first, *survival_figure.curves(words, step), *tables[1:], *forest]
-    return [tables[0], figures.importances(words, step), figures.learning_curve(step)]
+        forest = figures.forest(wording, step["cox"], HAZARD_RATIO, models[0]) if models else ()
+        return [first, *survival_figure.curves(wording, step), *tables[1:], *forest]
+    return [tables[0], figures.importances(wording, step), figures.learning_curve(step)]
 
 
 def _figure(figure: ReportFigure) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 COLORS = 7
-LONGEST = 44  # characters of a label
+MAX_LABEL = 44  # characters of a label
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ def color(number: int) -> str:
 
 
 def text(x: float, y: float, text: str, anchor: str = "middle", css: str = "") -> str:
-    text = text if len(text) <= LONGEST else text[: LONGEST - 1] + "…"
+    text = text if len(text) <= MAX_LABEL else text[: MAX_LABEL - 1] + "…"
     return f'<text class="{css}" x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}">{html.escape(text)}</text>'
 
 
@@ -43,8 +43,8 @@ def line(x1: float, y1: float, x2: float, y2: float, css: str = "grid") -> str:
 
 
 def box(x: float, y: float, width: float, height: float, css: str, tip: str) -> str:
-    place = f'x="{x:.1f}" y="{y:.1f}" width="{width:.1f}" height="{height:.1f}"'
-    return f'<rect class="{css}" {place}><title>{html.escape(tip)}</title></rect>'
+    geometry = f'x="{x:.1f}" y="{y:.1f}" width="{width:.1f}" height="{height:.1f}"'
+    return f'<rect class="{css}" {geometry}><title>{html.escape(tip)}</title></rect>'
 
 
 def upright(x: float, y: float, label: str, css: str = "") -> str:

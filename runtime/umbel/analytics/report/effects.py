@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from umbel.analytics.report.digits import at_place, error_slack, last_place, max_distance, place_of
+from umbel.analytics.report.digits import error_slack, last_place, max_distance, place_of, write_number
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, number
 
@@ -40,8 +40,8 @@ def write_coefficient_and_error(row: Json, ratio: str | None) -> list[Cell]:
     slack = error_slack(error, row["step"])
     error_moved = max_distance(error, place, error - slack, error + slack)
     return [
-        _estimate_cell(at_place(estimate, place), row, place, "a coefficient"),
-        RoundedCell(at_place(error, place), error_moved, "an SE", unit="%", scale=(error - slack) / 100),
+        _estimate_cell(write_number(estimate, place), row, place, "a coefficient"),
+        RoundedCell(write_number(error, place), error_moved, "an SE", unit="%", scale=(error - slack) / 100),
     ]
 
 
@@ -89,7 +89,7 @@ def _choose_place(row: Json, ratio: str | None) -> int:
 
 
 def _write_interval(values: list[float], place: int) -> str:
-    return "{} ({} to {})".format(*(at_place(value, place) for value in values))
+    return "{} ({} to {})".format(*(write_number(value, place) for value in values))
 
 
 def _write_rounded_difference(row: Json) -> RoundedCell:

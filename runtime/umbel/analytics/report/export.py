@@ -22,7 +22,10 @@ from umbel.errors import CliError
 
 # The report's light theme, without CSS variables, which drawing programs do not know.
 PALETTE = ("#0b6fb8", "#d9820b", "#0b8f72", "#c2679c", "#5cb3e4", "#c4532a", "#a3abb6")
-COLORS = {color(at): value for at, value in enumerate(PALETTE)} | {"c-evaluate": PALETTE[0], "c-train": PALETTE[1]}
+COLORS = {color(index): value for index, value in enumerate(PALETTE)} | {
+    "c-evaluate": PALETTE[0],
+    "c-train": PALETTE[1],
+}
 STYLE = """
 text { fill: #444; font-family: Helvetica, Arial, sans-serif; font-size: 11px; }
 text.ink { fill: #000; font-size: 13px; } text.tinted, rect, .band { fill: currentColor; } .band { opacity: .15; }
@@ -49,11 +52,11 @@ def export(result: Json, folder: Path) -> list[Path]:
 
 
 def _files(result: Json) -> Iterator[tuple[str, bytes]]:
-    words = Wording(result)
-    notes = [f"These notes belong to the tables and figures in this folder. {words.rules()}"]
+    wording = Wording(result)
+    notes = [f"These notes belong to the tables and figures in this folder. {wording.rules()}"]
     for number, step in enumerate(result["steps"], 1):
-        notes += ["", "", words.heading(number, step), words.basis(step)]
-        for name, part in _name_exhibits(number, [] if "failed" in step else exhibits(words, step)).items():
+        notes += ["", "", wording.heading(number, step), wording.basis(step)]
+        for name, part in _name_exhibits(number, [] if "failed" in step else exhibits(wording, step)).items():
             if isinstance(part, ReportTable):
                 yield f"{name}.csv", _csv(part).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
                 notes += ["", f"{name}.csv: {part.title}", *part.notes]
@@ -88,11 +91,11 @@ def _csv(table: ReportTable) -> str:
     writer = csv.writer(file, quoting=csv.QUOTE_ALL)
     for index, row in enumerate([table.head, *table.rows]):
         max_errors = [column[index] for column in table.max_errors]
-        writer.writerow(map(_inert, [*row, *max_errors]))
+        writer.writerow(map(_escape_formula, [*row, *max_errors]))
     return file.getvalue()
 
 
-def _inert(cell: str) -> str:
+def _escape_formula(cell: str) -> str:
     """Returns the cell in a form that no spreadsheet takes for a formula. Negative numbers stay numbers."""
     start = cell.lstrip()
     if not start.startswith(("=", "+", "-", "@")) or re.fullmatch(rf"{ABSENT}|-[\d.,]+(e[-+]\d+)?", start):
@@ -111,7 +114,7 @@ def _svg(figure: ReportFigure) -> str:
         length = 30 + (CHARACTER + 1) * len(name)  # a name can have many capitals
         if x + length > figure.width:
             x = 0
-            y = y + LINE
+            y += LINE
         body += [box(x, y - 9, 10, 10, css, name), text(x + 14, y, name, "start")]
         x += length
     body.append(f'<g transform="translate(0 {y + MARGIN})">{"".join(figure.body)}</g>')

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.effects import write_effect
-from umbel.analytics.report.model_tables import MOST_FEATURES
+from umbel.analytics.report.model_tables import MAX_FEATURES
 from umbel.analytics.report.terms import ModelTerms, NamePart, label_part
 from umbel.analytics.report.wording import FROM_ROUNDED, HIDDEN, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
@@ -32,51 +32,51 @@ def _axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable
             yield text(frame.x(tick), HEIGHT - 8, f"{tick:.10g}", anchor)
 
 
-def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
+def histograms(wording: Wording, step: Json) -> Iterator[ReportFigure]:
     """Yields a histogram for each column. A bar's area is its share of the rows, so merged bins do not stand out."""
-    names = [words.level(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
+    names = [wording.level(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
     for column in step["columns"]:
         summaries = zip(
             names, step.get("groups") or [step], column.get("groups") or [column["all"] or {}], strict=False
         )
         series = [
-            (name, color(at), _with_shares(words, summary, group["rows"], column["all"]))
-            for at, (name, group, summary) in enumerate(summaries)
+            (name, color(index), _with_shares(wording, summary, group["rows"], column["all"]))
+            for index, (name, group, summary) in enumerate(summaries)
             if "histogram" in summary
         ]
         bars = [sum(1 for bar in bins if _is_closed(bar) and bar["share"]) for _, _, bins in series]
         if any(_is_closed(bar) for _, _, bins in series for bar in bins):
-            has_shape = max(bars) >= (3 if words.is_rounded else 2)
+            has_shape = max(bars) >= (3 if wording.is_rounded else 2)
             legend = [(name, css) for name, css, _ in series if "by" in step]
-            body = [*_bars(series), *_tails(words, series)]
+            body = [*_bars(series), *_tails(wording, series)]
             is_hidden = any(bar["share"] is None for _, _, bins in series for bar in bins)
             note = f"{HIDDEN} marks a suppressed bin." if is_hidden else ""
-            context = [words.basis(step), about_bins(words)]
+            context = [wording.basis(step), about_bins(wording)]
             height = HEIGHT + TAIL * len(series)
-            title = words.label(column["name"])
+            title = wording.label(column["name"])
             yield ReportFigure(title, WIDTH, height, body, legend, note, context, is_only_exported=not has_shape)
 
 
-def about_bins(words: Wording) -> str:
-    said = "Bins with an open end are given under the axis."
-    if words.is_rounded:
-        return f"{said} Small bins are merged with their neighbors, and counts are rounded to multiples of five."
+def about_bins(wording: Wording) -> str:
+    open_ends = "Bins with an open end are given under the axis."
+    if wording.is_rounded:
+        return f"{open_ends} Small bins are merged with their neighbors, and counts are rounded to multiples of five."
     merged = (
-        f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
-        f"{words.least} missing values, they count in the last bin."
+        f" Bins with fewer than {wording.min_count} rows are merged with their neighbors. If a column has fewer than "
+        f"{wording.min_count} missing values, they count in the last bin."
     )
-    return said + (merged if words.least > 1 else "")
+    return open_ends + (merged if wording.min_count > 1 else "")
 
 
 def _is_closed(bar: Json) -> bool:
     return bar["low"] is not None and bar["high"] is not None
 
 
-def _with_shares(words: Wording, summary: Json, rows: int, column: Json) -> list[Json]:
+def _with_shares(wording: Wording, summary: Json, rows: int, column: Json) -> list[Json]:
     """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
     group is taken to miss values as often as all rows do."""
     bins = summary["histogram"]
-    if words.is_rounded:
+    if wording.is_rounded:
         return [{**bar, "share": bar["count"] and bar["count"] / summary["count"]} for bar in bins]
     total = sum(bar["count"] or 0 for bar in bins)
     if bins[-1]["count"] is not None:
@@ -93,6 +93,7 @@ def _with_shares(words: Wording, summary: Json, rows: int, column: Json) -> list
 def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     bars = [(name, css, bar) for name, css, bins in series for bar in bins if _is_closed(bar)]
     edges = sorted({bar[end] for _, _, bar in bars for end in ("low", "high")})
+    # Heights are shares per narrowest bin, so that a bin twice as wide is half as high.
     unit = min(high - low for low, high in pairwise(edges))
     heights = [(bar["share"] or 0) * unit / (bar["high"] - bar["low"]) for _, _, bar in bars]
     ticks = nice_ticks(0, max(heights) or 1, 4)
@@ -110,31 +111,31 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     yield upright(10, (HEIGHT - BOTTOM + TOP) / 2, f"rows per {unit:.6g}")
 
 
-def _tails(words: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
+def _tails(wording: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     """Writes the share of each open-ended bin under the axis. It has no width, so no bar could have the right area."""
-    for at, (_, css, bins) in enumerate(series):
-        y = HEIGHT + 10 + TAIL * at
+    for index, (_, css, bins) in enumerate(series):
+        y = HEIGHT + 10 + TAIL * index
         style = f"tinted {css}"
         for bar in bins:
-            share = HIDDEN if bar["share"] is None else words.share(bar["share"], bar["count"])
+            share = HIDDEN if bar["share"] is None else wording.share(bar["share"], bar["count"])
             if bar["low"] is None and bar["high"] is not None:
                 yield text(LEFT, y, f"← below {bar['high']:.10g}: {share}", "start", style)
             elif bar["high"] is None and bar["low"] is not None:
                 yield text(WIDTH - RIGHT, y, f"{bar['low']:.10g} or more: {share} →", "end", style)
 
 
-def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -> Iterator[ReportFigure]:
+def forest(wording: Wording, model: Json, ratio: str | None, table: ReportTable) -> Iterator[ReportFigure]:
     """Yields the forest plot of the coefficients in a model's ``table``. Ratios are drawn on a logarithmic axis."""
     rows = ModelTerms(model).effects()
     if not rows:
         return
-    lines = list(_forest_lines(words, model))
+    lines = list(_forest_lines(wording, model))
     title = f"{ratio or 'coefficient'} (95% CI)"
     bottom = LINE * (len(lines) + 1)
     x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
     body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), *axis]
-    for at, (name, row) in enumerate(lines):
-        y = LINE * (at + 1.5)
+    for index, (name, row) in enumerate(lines):
+        y = LINE * (index + 1.5)
         body.append(text(0, y + 4, name, "start", "ink"))
         if row is None or row["estimate"] is None:
             body.append(text(WIDE - 90, y + 4, HIDDEN if row else "reference", "end", "ink"))
@@ -143,20 +144,20 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
             line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
             box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
             text(WIDE - 90, y + 4, str(write_effect(row, ratio)), "end", "ink"),
-            text(WIDE - RIGHT, y + 4, words.p(row["p"]), "end", "ink"),
+            text(WIDE - RIGHT, y + 4, wording.p(row["p"]), "end", "ink"),
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
-    basis = [words.basis(model)] if "family" in model else []  # a Cox model has its own among the notes
+    basis = [wording.basis(model)] if "family" in model else []  # a Cox model has its curve among the notes
     context = [
         f"{table.title}.",
         *basis,
         *table.notes,
-        f"The estimates are rounded. {FROM_ROUNDED}" if words.is_rounded else "",
+        f"The estimates are rounded. {FROM_ROUNDED}" if wording.is_rounded else "",
     ]
     yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
 
 
-def _forest_lines(words: Wording, model: Json) -> Iterator[tuple[str, Json | None]]:
+def _forest_lines(wording: Wording, model: Json) -> Iterator[tuple[str, Json | None]]:
     """Yields the effects with their labels, also the hidden ones. A column's reference level, as None, comes first."""
     terms = ModelTerms(model)
     references = dict(model["references"])
@@ -164,8 +165,8 @@ def _forest_lines(words: Wording, model: Json) -> Iterator[tuple[str, Json | Non
         first, *others = terms.match(row["term"])
         if first.is_contrast and not others and first.factor.column in references:
             reference = NamePart(first.factor, str(references.pop(first.factor.column)))
-            yield label_part(words, reference), None
-        yield terms.label(words, row["term"]), row
+            yield label_part(wording, reference), None
+        yield terms.label(wording, row["term"]), row
 
 
 def effect_axis(
@@ -183,13 +184,14 @@ def effect_axis(
         return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
 
     axis = [line(left, bottom, right, bottom)]
-    for place, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
-        if low - margin <= place <= high + margin:
-            axis += [line(x(place), LINE, x(place), bottom + 4), text(x(place), bottom + 17, f"{tick:.6g}")]
+    for position, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
+        if low - margin <= position <= high + margin:
+            axis += [line(x(position), LINE, x(position), bottom + 4), text(x(position), bottom + 17, f"{tick:.6g}")]
     return x, axis + ([line(x(0), LINE, x(0), bottom, "null")] if has_null else [])
 
 
 def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
+    """Returns round ratios, each after its logarithm. The wider the range, the sparser they are."""
     low = max(low, -600)
     high = min(high, 600)
     if high - low < 1.5:
@@ -203,14 +205,14 @@ def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
     return [(math.log(tick), tick) for tick in ticks if tick > 0]
 
 
-def importances(words: Wording, step: Json) -> ReportFigure:
-    rows = step["importances"][:MOST_FEATURES]
+def importances(wording: Wording, step: Json) -> ReportFigure:
+    rows = step["importances"][:MAX_FEATURES]
     left = 200
     scale = (WIDTH - left - 50) / (rows[0]["gain"] or 1)
     body = []
-    for at, row in enumerate(rows):
-        name = words.label(row["feature"])
-        y = LINE * at
+    for index, row in enumerate(rows):
+        name = wording.label(row["feature"])
+        y = LINE * index
         length = row["gain"] * scale
         body += [
             text(0, y + 15, name, "start", "ink"),
@@ -221,12 +223,12 @@ def importances(words: Wording, step: Json) -> ReportFigure:
 
 
 def learning_curve(step: Json) -> ReportFigure:
-    found = (
+    curves = (
         ("training rows", "c-train", step["curve"]["train"]),
         ("held-out rows", "c-evaluate", step["curve"]["heldOut"]),
     )
-    series = [entry for entry in found if entry[2]]
-    losses = [loss for _, _, own in series for loss in own]
+    series = [entry for entry in curves if entry[2]]
+    losses = [loss for _, _, curve in series for loss in curve]
     ticks = nice_ticks(min(losses), max(losses))
     frame = Frame(WIDTH, 0, step["grownTrees"], ticks[0], ticks[-1])
     body = list(
@@ -234,8 +236,8 @@ def learning_curve(step: Json) -> ReportFigure:
     )
     body.append(line(frame.x(step["trees"]), TOP, frame.x(step["trees"]), HEIGHT - BOTTOM, "null"))
     body += [
-        f'<polyline class="line {css}" points="{_path(frame, thin(list(enumerate(own, 1))))}"/>'
-        for _, css, own in series
+        f'<polyline class="line {css}" points="{_path(frame, thin(list(enumerate(curve, 1))))}"/>'
+        for _, css, curve in series
     ]
     title = f"{step['curve']['metric']} by boosting round"
     return ReportFigure(title, WIDTH, HEIGHT, body, [(name, css) for name, css, _ in series])

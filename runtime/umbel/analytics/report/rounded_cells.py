@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from umbel.analytics.report.digits import max_distance, place_of, trimmed, upper_bound
+from umbel.analytics.report.digits import max_distance, place_of, trim_zeros, upper_bound
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,4 +87,4 @@ def _write_error(error: float) -> str:
     """Writes two digits, rounded up so that it remains a bound."""
     if not 0 < error < math.inf:
         return f"{error:g}"
-    return trimmed(upper_bound(error, place_of(error) - 1)).replace(",", "")
+    return trim_zeros(upper_bound(error, place_of(error) - 1)).replace(",", "")

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
-from umbel.analytics.report.model_tables import about_curves, at_risk, survival_at
+from umbel.analytics.report.survival_tables import about_curves, at_risk, survival_at
 from umbel.analytics.report.wording import FROM_ROUNDED, HIDDEN, Json, Wording, p_is
 from umbel.report.charts import nice_ticks
 
@@ -26,7 +26,7 @@ BASE = 352
 ROW = 20  # pixels of a line of numbers at risk
 LONGEST_NAME = 20  # characters of its group's name
 DIGIT = 8  # pixels
-MOST_TICKS = 10
+MAX_TICKS = 10
 START: Json = {"time": 0, "survival": 1, "low": 1, "high": 1}
 Group = tuple[str, str, Json]  # a name, a CSS class and a curve
 
@@ -45,38 +45,40 @@ class _Plot:
         return TOP + (1 - survival) / (1 - self.shares[0]) * (BASE - TOP)
 
 
-def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
+def curves(wording: Wording, step: Json) -> Iterator[ReportFigure]:
     """Yields the figure, unless no group has a curve."""
-    groups = [(words.group(step["by"], curve["level"]), color(at), curve) for at, curve in enumerate(step["curves"])]
+    groups = [
+        (wording.group(step["by"], curve["level"]), color(index), curve) for index, curve in enumerate(step["curves"])
+    ]
     drawn = [(name, css, curve) for name, css, curve in groups if _end(curve)]
     if not drawn:
         return
     times = [entry["time"] for entry in drawn[0][2].get("times", ()) if entry["time"]]  # Umbel 0.2 had none
     end = max([*times, *(max(_end(curve), curve["median"] or 0) for _, _, curve in drawn)])
-    plot = _Plot(end, _shares([curve for _, _, curve in drawn]))
+    plot = _Plot(end, _survival_ticks([curve for _, _, curve in drawn]))
     ticks = _ticks(times, end)
-    body = list(_axes(plot, ticks, words.label(step["time"])))
+    body = list(_axes(plot, ticks, wording.label(step["time"])))
     test = step["logRank"]
     if test:
-        body.append(text(LEFT + 12, BASE - 12, f"Log-rank {p_is(words.p(test['p']))}", "start", "ink"))
+        body.append(text(LEFT + 12, BASE - 12, f"Log-rank {p_is(wording.p(test['p']))}", "start", "ink"))
     for name, css, curve in drawn:
         body += [*_band_and_line(plot, css, curve, step), *_marks(plot, name, css, curve)]
     counted = [(name, css, curve) for name, css, curve in groups if curve["rows"]]
-    places = _places_at_risk(plot, times, counted)
-    body += _numbers_at_risk(plot, places, ticks, counted)
-    legend = [(words.level(step["by"], curve["level"]), css) for _, css, curve in drawn if step["by"]]
+    x_of_time = _position_numbers_at_risk(plot, times, counted)
+    body += _numbers_at_risk(plot, x_of_time, ticks, counted)
+    legend = [(wording.level(step["by"], curve["level"]), css) for _, css, curve in drawn if step["by"]]
     title = "Weighted survival" if step.get("weights") else "Survival"
     if _has_bands(step):
         title += " with 95% confidence bands"
-    event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
-    context = [words.basis(step), event, *about_curves(words, step), *missing_curves(words, step)]
-    notes = [*_about_lines(words, step, plot, drawn), *_about_numbers(words, places, times, counted)]
+    event = f"The event is {wording.label(step['event'])} = {step['eventLevel']}."
+    context = [wording.basis(step), event, *about_curves(wording, step), *missing_curves(wording, step)]
+    notes = [*_about_lines(wording, step, plot, drawn), *_about_numbers(wording, x_of_time, times, counted)]
     yield ReportFigure(title, WIDTH, BASE + 66 + ROW * len(counted), body, legend, " ".join(notes), context)
 
 
-def _shares(drawn: Sequence[Json]) -> list[float]:
+def _survival_ticks(drawn: Sequence[Json]) -> list[float]:
     """Returns the ticks of the vertical axis. If events are rare, it leaves out what lies far below all bands."""
-    points = [point for curve in drawn for point in (*curve["points"], *_known(curve))]
+    points = [point for curve in drawn for point in (*curve["points"], *_tabled_estimates(curve))]
     lowest = min([1, *(point[key] for point in points for key in ("survival", "low") if point[key] is not None)])
     floor = lowest - (1 - lowest) / 6  # with room for the test
     if not 0.5 < floor < 1 or any(curve["median"] is not None for curve in drawn):
@@ -86,7 +88,7 @@ def _shares(drawn: Sequence[Json]) -> list[float]:
 
 def _ticks(times: Sequence[float], end: float) -> list[float]:
     """Returns evenly spaced ticks along the whole axis, which include the step's ``times`` if possible."""
-    if times and end / times[0] <= MOST_TICKS:
+    if times and end / times[0] <= MAX_TICKS:
         ticks = [times[0] * number for number in range(math.floor(end / times[0] + 1e-9) + 1)]
         if all(_is_among(time, ticks) for time in times):
             return ticks
@@ -102,48 +104,48 @@ def _at_risk(curve: Json) -> dict[float, str]:
     return {entry["time"]: at_risk(entry) for entry in entries}
 
 
-def _places_at_risk(plot: _Plot, times: Sequence[float], counted: Sequence[Group]) -> dict[float, float]:
+def _position_numbers_at_risk(plot: _Plot, times: Sequence[float], counted: Sequence[Group]) -> dict[float, float]:
     """Returns where each time's numbers stand. Those of time 0 can move aside. Others that would touch are left out."""
     cells = [cell for _, _, curve in counted for cell in _at_risk(curve).values()]
     width = DIGIT * (1 + max(map(len, [*cells, *(f"{time:.10g}" for time in times)]), default=0))
-    places = {0.0: LEFT - width / 2}
+    x_of_time = {0.0: LEFT - width / 2}
     for time in times:
-        if plot.x(time) - max(places.values()) >= width:
-            places[time] = plot.x(time)
-    return places | {0.0: min([LEFT, *(place - width for time, place in places.items() if time)])}
+        if plot.x(time) - max(x_of_time.values()) >= width:
+            x_of_time[time] = plot.x(time)
+    return x_of_time | {0.0: min([LEFT, *(x - width for time, x in x_of_time.items() if time)])}
 
 
 def _numbers_at_risk(
-    plot: _Plot, places: dict[float, float], ticks: Sequence[float], counted: Sequence[Group]
+    plot: _Plot, x_of_time: dict[float, float], ticks: Sequence[float], counted: Sequence[Group]
 ) -> Iterator[str]:
     """Numbers that do not all stand under ticks get their times as a heading."""
-    under_ticks = all(_is_among(time, ticks) and place == plot.x(time) for time, place in places.items())
+    under_ticks = all(_is_among(time, ticks) and x == plot.x(time) for time, x in x_of_time.items())
     yield text(0, BASE + 58, "Number at risk" + (" at time" if not under_ticks else ""), "start", "ink")
-    for time, place in () if under_ticks else places.items():
-        yield text(place, BASE + 58, f"{time:.10g}")
-    for at, (name, css, curve) in enumerate(counted):
-        y = BASE + 78 + ROW * at
+    for time, x in () if under_ticks else x_of_time.items():
+        yield text(x, BASE + 58, f"{time:.10g}")
+    for index, (name, css, curve) in enumerate(counted):
+        y = BASE + 78 + ROW * index
         short = name if len(name) <= LONGEST_NAME else f"{name[:9]}…{name[-10:]}"
         yield text(0, y, short, "start", f"ink tinted {css}")
         cells = _at_risk(curve)
-        yield from (text(place, y, cells[time], css="ink") for time, place in places.items() if time in cells)
+        yield from (text(x, y, cells[time], css="ink") for time, x in x_of_time.items() if time in cells)
 
 
-def missing_curves(words: Wording, step: Json) -> list[str]:
+def missing_curves(wording: Wording, step: Json) -> list[str]:
     """Says which groups have no curve, and whose curve ends before its median."""
-    named = [(words.group(step["by"], curve["level"]), curve) for curve in step["curves"] if curve["rows"] != 0]
-    said = []
+    named = [(wording.group(step["by"], curve["level"]), curve) for curve in step["curves"] if curve["rows"] != 0]
+    notes = []
     names = ", ".join(name for name, curve in named if not _end(curve))
     if names:
-        said.append(f"No curve for {names}: it would reveal fewer than {words.least} events or rows.")
-    early = (name for name, curve in named if 0 < _end(curve) < (curve["median"] or 0) and not words.is_rounded)
+        notes.append(f"No curve for {names}: it would reveal fewer than {wording.min_count} events or rows.")
+    early = (name for name, curve in named if 0 < _end(curve) < (curve["median"] or 0) and not wording.is_rounded)
     names = ", ".join(early)
     if names:
-        said.append(f"The curve of {names} ends before its median, because too few events remain for another step.")
-    return said
+        notes.append(f"The curve of {names} ends before its median, because too few events remain for another step.")
+    return notes
 
 
-def _about_lines(words: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]) -> Iterator[str]:
+def _about_lines(wording: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]) -> Iterator[str]:
     """Explains what is drawn, and nothing else."""
     coarse = [curve for _, _, curve in drawn if "censoredAt" not in curve]
     if plot.shares[0]:
@@ -151,36 +153,36 @@ def _about_lines(words: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]
     if any(curve.get("censoredAt") for _, _, curve in drawn):
         yield "Ticks mark censored rows."
     if coarse:
-        basis = "come from rounded counts" if words.is_rounded else "are exact"
+        basis = "come from rounded counts" if wording.is_rounded else "are exact"
         yield f"Straight lines join the published estimates, which {basis}."
-    if words.is_rounded and _has_bands(step):
+    if wording.is_rounded and _has_bands(step):
         yield FROM_ROUNDED
         if any(before["high"] < after["high"] for curve in coarse for before, after in pairwise(curve["points"])):
             yield "Where few are at risk, that can make a band's upper limit rise."
     if any(_is_gap(curve, step, stretch) for curve in coarse for stretch in pairwise(corners(curve, step))):
         band = ", and the band covers every course between them" if _has_bands(step) else ""
         yield f"Along a dashed line, only the ends are published{band}."
-    if coarse and words.least > 1:
-        yield f"A curve ends while at least {words.least} {words.unit} are still at risk."
-    if any(map(_known, coarse)):
+    if coarse and wording.min_count > 1:
+        yield f"A curve ends while at least {wording.min_count} {wording.unit} are still at risk."
+    if any(map(_tabled_estimates, coarse)):
         yield "Squares mark the estimates at fixed times."
     if any(curve["median"] is not None for curve in coarse):
         yield "A cross on the 50% line marks a median."
 
 
 def _about_numbers(
-    words: Wording, places: dict[float, float], times: Sequence[float], counted: Sequence[Group]
+    wording: Wording, x_of_time: dict[float, float], times: Sequence[float], counted: Sequence[Group]
 ) -> Iterator[str]:
     yield (
         "At risk are the rows whose time is later"
-        + (", rounded to a multiple of five" if words.is_rounded else "")
+        + (", rounded to a multiple of five" if wording.is_rounded else "")
         + "."
     )
-    shown = "".join(cell for _, _, curve in counted for time, cell in _at_risk(curve).items() if time in places)
+    shown = "".join(cell for _, _, curve in counted for time, cell in _at_risk(curve).items() if time in x_of_time)
     signs = " or ".join(sign for sign in (HIDDEN, "≥") if sign in shown)
     if signs:
-        yield f"{signs} replaces a number that would reveal fewer than {words.least} {words.unit}."
-    if len(places) <= len(times):
+        yield f"{signs} replaces a number that would reveal fewer than {wording.min_count} {wording.unit}."
+    if len(x_of_time) <= len(times):
         yield "Numbers at risk that have no room here are in the table of survival at fixed times."
 
 
@@ -188,13 +190,15 @@ def _has_bands(step: Json) -> bool:
     return not step.get("repeated")
 
 
-def _known(curve: Json) -> list[Json]:
+def _tabled_estimates(curve: Json) -> list[Json]:
     return [entry for entry in curve.get("times", ()) if entry["survival"] is not None]
 
 
 def _end(curve: Json) -> float:
     """Returns the last time at which the curve is known, or 0."""
-    return float(max([0, *curve.get("censoredAt", ()), *(point["time"] for point in curve["points"] + _known(curve))]))
+    return float(
+        max([0, *curve.get("censoredAt", ()), *(point["time"] for point in curve["points"] + _tabled_estimates(curve))])
+    )
 
 
 def _percent(share: float) -> str:
@@ -202,8 +206,8 @@ def _percent(share: float) -> str:
 
 
 def _axes(plot: _Plot, times: Sequence[float], label: str) -> Iterator[str]:
-    for at, share in enumerate(plot.shares):
-        yield line(LEFT - 4, plot.y(share), RIGHT, plot.y(share), "grid" if at else "axis")
+    for index, share in enumerate(plot.shares):
+        yield line(LEFT - 4, plot.y(share), RIGHT, plot.y(share), "grid" if index else "axis")
         yield text(LEFT - 9, plot.y(share) + 4, _percent(share), "end", "ink")
     for time in times:
         yield line(plot.x(time), BASE if time else TOP, plot.x(time), BASE + 4, "axis")
@@ -214,16 +218,16 @@ def _axes(plot: _Plot, times: Sequence[float], label: str) -> Iterator[str]:
 
 def corners(curve: Json, step: Json) -> list[Json]:
     """Returns the points between which the curve is drawn straight."""
-    known = {point["time"]: point for point in (*_known(curve), *curve["points"])}
+    known = {point["time"]: point for point in (*_tabled_estimates(curve), *curve["points"])}
     points = [START, *(known[time] for time in sorted(known))]
     if "censoredAt" not in curve:
         return points
     # Every interval with an event is published, so the curve is flat up to the start of that interval.
     width = 0 if step.get("exact") and step["interval"] == step["resolution"] else step["interval"]
-    found = [START]
+    stepped = [START]
     for before, after in pairwise(points):
-        found += [{**before, "time": max(before["time"], after["time"] - width)}, after]
-    return [*found, {**points[-1], "time": _end(curve)}]
+        stepped += [{**before, "time": max(before["time"], after["time"] - width)}, after]
+    return [*stepped, {**points[-1], "time": _end(curve)}]
 
 
 def _is_gap(curve: Json, step: Json, stretch: tuple[Json, Json]) -> bool:
@@ -231,21 +235,24 @@ def _is_gap(curve: Json, step: Json, stretch: tuple[Json, Json]) -> bool:
 
 
 def _band_and_line(plot: _Plot, css: str, curve: Json, step: Json) -> Iterator[str]:
-    def place(point: Json, key: str, at: Json | None = None) -> str:
-        return f"{plot.x((at or point)['time']):.1f},{plot.y(point[key]):.1f}"
+    def locate(point: Json, key: str, time_of: Json | None = None) -> str:
+        return f"{plot.x((time_of or point)['time']):.1f},{plot.y(point[key]):.1f}"
 
     stretches = list(pairwise(corners(curve, step)))
-    upper = [place(START, "high")]
-    lower = [place(START, "low")]
+    upper = [locate(START, "high")]
+    lower = [locate(START, "low")]
     for before, after in stretches if _has_bands(step) else ():
-        gap = _is_gap(curve, step, (before, after))
-        upper += [*([place(before, "high", after)] if gap else []), place(after, "high")]
-        lower += [*([place(after, "low", before)] if gap else []), place(after, "low")]
+        # In a gap, the curve may drop at once or at the very end, so the band goes around both.
+        if _is_gap(curve, step, (before, after)):
+            upper.append(locate(before, "high", time_of=after))
+            lower.append(locate(after, "low", time_of=before))
+        upper.append(locate(after, "high"))
+        lower.append(locate(after, "low"))
     if len(upper) > 1:
         yield f'<polygon class="band {css}" points="{" ".join(upper + lower[::-1])}"/>'
     for gap, run in groupby(stretches, lambda stretch: _is_gap(curve, step, stretch)):
         starts, ends = zip(*run, strict=True)
-        points = (place(point, "survival") for point in (starts[0], *ends))
+        points = (locate(point, "survival") for point in (starts[0], *ends))
         dashes = ' stroke-dasharray="5 4"' if gap else ""
         yield f'<polyline class="line {css}" points="{" ".join(points)}"{dashes}/>'
 
@@ -264,6 +271,6 @@ def _marks(plot: _Plot, name: str, css: str, curve: Json) -> Iterator[str]:
                 plot.y(0.5) + slope,
                 f"mark {css}",
             )
-    for entry in () if "censoredAt" in curve else _known(curve):
+    for entry in () if "censoredAt" in curve else _tabled_estimates(curve):
         tip = f"{name}, {entry['time']:.12g}: {survival_at(entry)}"
         yield box(plot.x(entry["time"]) - 2.5, plot.y(entry["survival"]) - 2.5, 5, 5, css, tip)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from umbel.analytics.report.digits import lower_bound, rounded_p, upper_bound
+from umbel.analytics.report.digits import lower_bound, upper_bound, write_rounded_p
 from umbel.analytics.report.rounded_cells import Cell, describe_rounding, max_error_columns, percent_cell
 
 Json = Mapping[str, Any]
@@ -62,12 +62,12 @@ class Wording:
     result: Json
 
     @property
-    def least(self) -> int:
+    def min_count(self) -> int:
         return int(self.result["minExamples"])
 
     @property
     def silo_minimum(self) -> int:
-        return int(self.result.get("minSiloRows", self.least))
+        return int(self.result.get("minSiloRows", self.min_count))
 
     @property
     def is_rounded(self) -> bool:
@@ -80,24 +80,27 @@ class Wording:
 
     def rules(self) -> str:
         """Says how the numbers protect patients, and whether patients or rows were counted."""
-        said = f"Counts of fewer than {self.least} {self.unit} are suppressed." if self.least > 1 else CHECKS_OFF
+        suppressed = f"Counts of fewer than {self.min_count} {self.unit} are suppressed."
+        sentences = [suppressed if self.min_count > 1 else CHECKS_OFF]
         steps = [step for step in self.result["steps"] if "failed" not in step]
         if self.unit == "rows":
-            said += " Rows were counted, and not persons: a person with several rows counts several times."
+            sentences.append("Rows were counted, and not persons: a person with several rows counts several times.")
         elif any(step.get("personSilos", 0) < step["silos"] for step in steps):
-            said += " Some silos do not identify persons. There, rows were counted."
-        if not self.is_rounded:
-            return said
-        shown = 5 * round(self.least / 5)
-        below = f" A count that is shown as {shown} is at least {self.least}." if 0 < shown < self.least else ""
-        return f"{said} {ROUNDED}{below} {CALIBRATED if 'inference' in self.result else BOUNDED}"
+            sentences.append("Some silos do not identify persons. There, rows were counted.")
+        if self.is_rounded:
+            sentences.append(ROUNDED)
+            smallest_shown = 5 * round(self.min_count / 5)
+            if 0 < smallest_shown < self.min_count:
+                sentences.append(f"A count that is shown as {smallest_shown} is at least {self.min_count}.")
+            sentences.append(CALIBRATED if "inference" in self.result else BOUNDED)
+        return " ".join(sentences)
 
     def p(self, value: float | None) -> str:
         if value is None:
             return ABSENT
         if self.is_rounded and "inference" not in self.result and value >= 0.001:  # see BOUNDED
             return f"≤{upper_bound(value, -3 if value < 0.1 else -2)}"
-        return rounded_p(value) if self.is_rounded or value < 0.001 else f"{value:.3f}"
+        return write_rounded_p(value) if self.is_rounded or value < 0.001 else f"{value:.3f}"
 
     @property
     def chi_squared(self) -> str:
@@ -107,8 +110,8 @@ class Wording:
     def statistic(self, test: Json) -> str:
         if not self.is_rounded or test["statistic"] is None:
             return number(test["statistic"])
-        least = test.get("statisticAtLeast", test["statistic"])
-        return lower_bound(least, -1 if least < 10 else 0)
+        lowest = test.get("statisticAtLeast", test["statistic"])
+        return lower_bound(lowest, -1 if lowest < 10 else 0)
 
     def share(self, share: float, rows: int) -> Cell:
         """Writes the percentage that ``rows`` are of a total."""
@@ -149,16 +152,17 @@ class Wording:
         rows = _range([part["rows"] for part in results if part["rows"] is not None])
         rows = f"about {rows}" if self.is_rounded else rows
         failed = sum("failed" in step for step in self.result["steps"])
-        said = f"Computed from the sums of {silos} of the job's {self.result['silos']} silos, with {rows} rows."
+        sentence = f"Computed from the sums of {silos} of the job's {self.result['silos']} silos, with {rows} rows."
+        # Of the results with the fewest silos, the one that leaves out the most rows.
         fewest = min(results, key=lambda part: (part["silos"], -(part.get("leftOut") or 0)))
         absent = self.result["silos"] - fewest["silos"]
         if absent:
             which = "The result with the fewest silos" if len(results) > 1 else "That"
             their_rows = f" with {self._left_out(fewest)}" if "leftOut" in fewest else ""
-            said += f" {which} leaves out {absent} silo{'s' if absent > 1 else ''}{their_rows}."
+            sentence += f" {which} leaves out {absent} silo{'s' if absent > 1 else ''}{their_rows}."
         else:
-            said += " No silo was left out."
-        return said + (f" {failed} of {len(self.result['steps'])} steps failed." if failed else "")
+            sentence += " No silo was left out."
+        return sentence + (f" {failed} of {len(self.result['steps'])} steps failed." if failed else "")
 
     def _left_out(self, step: Json) -> str:
         exact = step["leftOut"]
@@ -168,42 +172,45 @@ class Wording:
         high = step.get("leftOutAtMost")
         if high:
             return f"{low:,} to {high:,} rows" if low else f"at most {high:,} rows"
-        return f"at least {low:,} rows" if low else f"fewer than {self.least} rows"
+        return f"at least {low:,} rows" if low else f"fewer than {self.min_count} rows"
 
     def basis(self, step: Json) -> str:
         """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
         if "failed" in step:
             # Umbel 0.3 wrote the manifest's paths, which count from 0.
             fault = re.sub(r"^(step \d+ \(\w+\)|spec\.analysis\.steps\[\d+\]\.\w+): ", "", step["failed"])
-            return "This step failed: " + re.sub(r"steps\[(\d+)\]", lambda it: f"step {int(it[1]) + 1}", fault)
+            return "This step failed: " + re.sub(r"steps\[(\d+)\]", lambda path: f"step {int(path[1]) + 1}", fault)
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
         absent = self.result["silos"] - step["silos"]
         persons = f" of {step['persons']:,} persons" if step.get("personSilos") == step["silos"] else ""
         rows = f"About {rows}" if self.is_rounded else rows
-        said = [f"{rows} rows{persons}{where}, from {step['silos']} of {self.result['silos']} silos."]
+        sentences = [f"{rows} rows{persons}{where}, from {step['silos']} of {self.result['silos']} silos."]
         if absent:
-            said.append(self._why_absent(step, absent))
+            sentences.append(self._why_absent(step, absent))
         if step.get("leftOut", 0) != 0:
-            said.append(f"That leaves out {self._left_out(step)}.")
-        dropped = step.get("dropped", 0)
-        if dropped != 0:
-            bound = "At least" if "droppedAtLeast" in step else "Fewer than"
-            many = f"{bound} {self.least}" if dropped is None else f"{dropped:,}"
-            cause = "missing values" + (" or a weight of 0" if step.get("weights") else "")
-            if dropped is None and "persons" in step:
-                said.append(f"Rows of fewer than {self.least} persons were dropped for {cause}.")
-            else:
-                said.append(f"{many} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}.")
+            sentences.append(f"That leaves out {self._left_out(step)}.")
+        if step.get("dropped", 0) != 0:
+            sentences.append(self._dropped(step))
         uses = [f"{use['result']} from step {use['stepIndex'] + 1}" for use in step.get("uses", ())]
         if uses:
-            said.append(f"Uses {', '.join(uses)}.")
+            sentences.append(f"Uses {', '.join(uses)}.")
         if step.get("unchecked"):
-            said.append("Not checked for rows that it sets apart, because a silo runs an earlier release.")
-        return " ".join([*said, *self._withheld(step.get("withheld", ()))])
+            sentences.append("Not checked for rows that it sets apart, because a silo runs an earlier release.")
+        return " ".join([*sentences, *self._withheld(step.get("withheld", ()))])
+
+    def _dropped(self, step: Json) -> str:
+        """``dropped`` is None if it is suppressed."""
+        dropped = step["dropped"]
+        cause = "missing values" + (" or a weight of 0" if step.get("weights") else "")
+        if dropped is None and "persons" in step:
+            return f"Rows of fewer than {self.min_count} persons were dropped for {cause}."
+        bound = "At least" if "droppedAtLeast" in step else "Fewer than"
+        amount = f"{bound} {self.min_count}" if dropped is None else f"{dropped:,}"
+        return f"{amount} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}."
 
     def _why_absent(self, step: Json, absent: int) -> str:
-        needed = step.get("rowsNeeded", self.least)
+        needed = step.get("rowsNeeded", self.min_count)
         others = f"The other{'s' if absent > 1 else ''}"
         small = f"had {f'fewer than {needed}' if needed > 1 else 'no'} usable {self.unit}"
         if step.get("adjustForSilo"):
@@ -218,13 +225,14 @@ class Wording:
         return f"{others} {lacks}."
 
     def _withheld(self, parts: Sequence[Json]) -> Iterator[str]:
-        names = [
-            f"the {it['part'].replace('crosstab', 'cross table')} of {' and '.join(map(self.label, it['columns']))}"
-            for it in parts
-        ]
+        names = []
+        for part in parts:
+            kind = part["part"].replace("crosstab", "cross table")
+            names.append(f"the {kind} of {' and '.join(map(self.label, part['columns']))}")
         if names:
             listed = "; ".join(names[:5]) + (f"; and {len(names) - 5} more" if len(names) > 5 else "")
-            yield f"Withheld, since the job's results together could reveal fewer than {self.least} rows: {listed}."
+            reason = f"the job's results together could reveal fewer than {self.min_count} rows"
+            yield f"Withheld, since {reason}: {listed}."
 
     def signs(self, rows: Sequence[Sequence[Cell]]) -> Iterator[str]:
         """Explains the signs in a table's cells."""
@@ -232,9 +240,10 @@ class Wording:
         if HIDDEN not in cells:
             return
         if self.is_rounded:
-            yield f"{HIDDEN} Suppressed: it rests on fewer than {self.least} {self.unit} or events, or on one outlier."
+            reason = f"it rests on fewer than {self.min_count} {self.unit} or events, or on one outlier"
         else:
-            yield f"{HIDDEN} Suppressed: fewer than {self.least} rows, or a value that would give such a cell away."
+            reason = f"fewer than {self.min_count} rows, or a value that would give such a cell away"
+        yield f"{HIDDEN} Suppressed: {reason}."
 
 
 def _range(counts: Sequence[int]) -> str:
@@ -251,10 +260,12 @@ def number(value: float | None, scale: float | None = None) -> str:
         return ABSENT
     size = abs(scale or value)
     if size and not 1e-5 <= size < 1e12:
-        return f"{value:.{2 + min(10, max(0, round(math.log10(abs(value) / size or 1))))}e}"
-    return f"{value:,.{max(0, 2 - math.floor(math.log10(size or 100)))}f}".replace(
-        ",", "," if abs(value) >= 1e4 else ""
-    )
+        # With an exponent, a value that is far larger than its scale needs further digits.
+        further = min(10, max(0, round(math.log10(abs(value) / size or 1))))
+        return f"{value:.{2 + further}e}"
+    decimals = max(0, 2 - math.floor(math.log10(size or 100)))
+    text = f"{value:,.{decimals}f}"
+    return text if abs(value) >= 1e4 else text.replace(",", "")
 
 
 def p_is(written: str) -> str:
