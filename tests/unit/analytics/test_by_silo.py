@@ -76,7 +76,9 @@ def test_the_silo_with_the_wrong_unit_is_named(tmp_path, run):
     columns = {"weight": {"label": "Birth weight (g)"}, "age": {}, "year": {}}
     result = run(tmp_path, table, columns, {"describe": {}}, by_silo=True)
     weight, age, year = (entry["heterogeneity"] for entry in result["steps"][0]["bySilo"])
-    assert (weight["mostDifferent"], age["mostDifferent"], year) == ("silo-2", None, None)
+    assert weight["mostDifferent"] == "silo-2"
+    assert age["mostDifferent"] is None
+    assert year is None, "a constant has no heterogeneity"
     assert weight["iSquared"] > 0.99
     assert any(line.startswith("Birth weight (g)") and line.endswith("silo-2") for line in text(result).splitlines())
     assert "By silo, Birth weight (g)" in page("study", result)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -26,23 +27,34 @@ def step(**fields):
     return {"survival": {"time": "time", "event": "status", "by": "sex"} | fields}
 
 
-def medians(curve):
+class Median(NamedTuple):
+    """The limits of a median's interval, and between them the range in which rounded times leave it."""
+
+    low: float
+    earliest: float
+    latest: float
+    high: float
+
+
+def medians(curve) -> Median:
     keys = "medianLow", "medianAtLeast", "median", "medianHigh"
-    return [math.inf if curve[key] is None else curve[key] for key in keys]
+    return Median(*(math.inf if curve[key] is None else curve[key] for key in keys))
 
 
-def true_medians(fitted):
+def true_medians(fitted) -> Median:
     low, high = median_survival_times(fitted.confidence_interval_).iloc[0]
-    return [low, fitted.median_survival_time_, fitted.median_survival_time_, high]
+    return Median(low, fitted.median_survival_time_, fitted.median_survival_time_, high)
 
 
-@pytest.mark.parametrize("least", [1, 11])
+@pytest.mark.parametrize("min_examples", [1, 11])
 @pytest.mark.parametrize("interval", [None, 365])
-def test_with_a_resolution_everything_is_exact_on_any_grid(tmp_path, least, interval):
+def test_with_a_resolution_everything_is_exact_on_any_grid(tmp_path, min_examples, interval):
     table = lung().assign(time=lambda it: it.time * 17)
     table.loc[:3, "time"] = [4096, 4097, 4098, 8194]  # where one page of counts ends and the next begins
     table.loc[table.time.idxmax(), "status"] = 1  # one curve falls to 0
-    (result,) = analyse(tmp_path, table, LUNG, step(resolution=1, interval=interval), min_examples=least)["steps"]
+    (result,) = analyse(tmp_path, table, LUNG, step(resolution=1, interval=interval), min_examples=min_examples)[
+        "steps"
+    ]
     assert result["exact"]
     assert result["logRank"]["p"] == pytest.approx(
         multivariate_logrank_test(table.time, table.sex, table.status).p_value
@@ -55,34 +67,38 @@ def test_with_a_resolution_everything_is_exact_on_any_grid(tmp_path, least, inte
         assert not (points.time % (interval or 1)).any()
         assert medians(curve) == true_medians(fitted)
         assert points.time.max() >= curve["median"]
-        if least == 1 and not interval:
+        if min_examples == 1 and not interval:
             assert [it["time"] for it in curve["points"]] == sorted({*rows.time[rows.status == 1]})
             assert curve["censoredAt"] == sorted({*rows.time[rows.status == 0]})
-        assert ("censoredAt" in curve) == (least == 1)
+        assert ("censoredAt" in curve) == (min_examples == 1)
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_the_ranges_from_rounded_times_hold_the_true_median_and_its_interval(seed):
     random = np.random.default_rng(seed)
     death, end = random.exponential([[10], [random.choice([8, 30])]], (2, random.integers(20, 200)))
-    times, events, unit = np.minimum(death, end), 1 * (death < end), random.choice([0.5, 3, 10])
+    times = np.minimum(death, end)
+    events = 1 * (death < end)
+    unit = random.choice([0.5, 3, 10])
     counts = np.zeros((1, 2, 400), np.int64)
     np.add.at(counts[0], (events, np.ceil(times / unit).astype(int)), 1)
-    low, earliest, latest, high = medians(curves_of(counts, TimeGrid(unit), None, 1)[0])
-    true_low, median, _, true_high = true_medians(KaplanMeierFitter().fit(times, events))
-    assert earliest <= median <= latest
-    assert low <= true_low <= true_high <= high
+    published = medians(curves_of(counts, TimeGrid(unit), None, 1)[0])
+    exact = true_medians(KaplanMeierFitter().fit(times, events))
+    assert published.earliest <= exact.latest <= published.latest
+    assert published.low <= exact.low <= exact.high <= published.high
 
 
 @pytest.mark.parametrize("few", range(1, 11))
 def test_a_bound_of_the_number_at_risk_is_the_same_for_any_small_count(few):
-    counts = np.array([[[0, few, 30 - few, 0], [0, 20, 50, 0]]])
-    (entry,) = curves_of(counts, TimeGrid(1), [1], 11)[0]["times"]
-    assert (entry["atRisk"], entry["atRiskAtLeast"]) == (None, 100 - 20 - 10)
-    counts[0, 0] = 0, 30 - few, few, 0
-    assert curves_of(counts, TimeGrid(1), [1], 11)[0]["times"][0]["atRiskAtLeast"] == 50 + 1
-    counts[0, 1] = 0, 0, 10, 0
-    assert "atRiskAtLeast" not in curves_of(counts, TimeGrid(1), [1], 11)[0]["times"][0]
+    def at_time_1(censored, events):
+        """Takes the counts at the times 0 to 3."""
+        return curves_of(np.array([[censored, events]]), TimeGrid(1), [1], 11)[0]["times"][0]
+
+    few_before = at_time_1(censored=[0, few, 30 - few, 0], events=[0, 20, 50, 0])
+    assert few_before["atRisk"] is None
+    assert few_before["atRiskAtLeast"] == 100 - 20 - 10
+    assert at_time_1(censored=[0, 30 - few, few, 0], events=[0, 20, 50, 0])["atRiskAtLeast"] == 50 + 1
+    assert "atRiskAtLeast" not in at_time_1(censored=[0, 30 - few, few, 0], events=[0, 0, 10, 0])
 
 
 def test_a_silo_gives_no_finer_counts_than_it_has_approved(tmp_path):
@@ -101,12 +117,12 @@ def test_a_resolution_that_does_not_fit(tmp_path):
     assert "is not a multiple of `resolution`" in str(fault)
 
 
-@pytest.mark.parametrize("least", [1, 11])
+@pytest.mark.parametrize("min_examples", [1, 11])
 @pytest.mark.parametrize("end", [180, 300, 365])
-def test_the_default_times_end_with_the_last_day_of_a_fixed_follow_up(tmp_path, least, end):
+def test_the_default_times_end_with_the_last_day_of_a_fixed_follow_up(tmp_path, min_examples, end):
     table = lung()
     table.loc[table.time > end, ["time", "status"]] = end, 0
-    (result,) = analyse(tmp_path, table, LUNG, step(resolution=1), min_examples=least)["steps"]
+    (result,) = analyse(tmp_path, table, LUNG, step(resolution=1), min_examples=min_examples)["steps"]
     for curve, (_, rows) in zip(result["curves"], table.groupby("sex"), strict=True):
         expected = KaplanMeierFitter().fit(rows.time, rows.status).predict(end)
         assert (curve["times"][-1]["time"], curve["times"][-1]["survival"]) == (end, pytest.approx(expected))

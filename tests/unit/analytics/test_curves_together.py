@@ -20,7 +20,12 @@ pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0
 
 CURVE = {"time": "days", "event": "died", "resolution": 1}
 COLUMNS = COHORT | {"sex": {"levels": [0, 1]}}
-ARM, SEX, BEFORE, AFTER = {"by": "treated"}, {"by": "sex"}, {"times": [200]}, {"times": [203]}
+SOLVED = 0  # a status of SciPy's `milp`
+INFEASIBLE = 2
+ARM = {"by": "treated"}
+SEX = {"by": "sex"}
+BEFORE = {"times": [200]}
+AFTER = {"times": [203]}
 JOBS = {
     "overall first": [BEFORE, ARM | AFTER, SEX],
     "overall last": [SEX | BEFORE, ARM, AFTER],
@@ -64,7 +69,9 @@ def gives_a_small_count(table, result):
     """Searches all linear combinations of the published counts for one that counts from 1 to 10 rows."""
     counted = []
     for curve, rows, points in curves(table, result):
-        times = [it["time"] for it in points] + [math.inf] * (curve["events"] is not None)
+        times = [it["time"] for it in points]
+        if curve["events"] is not None:  # the total counts the events up to any time
+            times.append(math.inf)
         counted += [rows, *(rows & (table.died == 1) & (table.days <= time) for time in times)]
         counted += [rows & (table.days > it["time"]) for it in points if it["atRisk"] is not None]
     cells, sizes = np.unique(np.array(counted, float).T, axis=0, return_counts=True)
@@ -72,8 +79,9 @@ def gives_a_small_count(table, result):
     equal = LinearConstraint(np.hstack([cells, -np.eye(len(cells))]), 0, 0)
     size = np.r_[weights, sizes]
     bounds = Bounds(np.where(size, 0, -np.inf), np.where(size, 1, np.inf))
-    found = milp(0 * size, constraints=[equal, LinearConstraint(size, 1, 10)], integrality=size > 0, bounds=bounds)
-    return {0: True, 2: False}[found.status]
+    search = milp(0 * size, constraints=[equal, LinearConstraint(size, 1, 10)], integrality=size > 0, bounds=bounds)
+    assert search.status in (SOLVED, INFEASIBLE)
+    return search.status == SOLVED
 
 
 @pytest.mark.parametrize(("seed", "job"), list(enumerate(JOBS)))
@@ -86,10 +94,13 @@ def test_planted_events_come_out_only_without_the_check(seed, job, tmp_path):
     assert all(points for _, _, points in curves(table, checked))
 
 
-@pytest.mark.parametrize("order", [1, -1])
-def test_an_ordinary_paper_keeps_its_curves_and_its_times(order, tmp_path):
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_an_ordinary_paper_keeps_its_curves_and_its_times(is_reversed, tmp_path):
     table = planted(7, 450)
-    job = partial(run, tmp_path, table, [{}, ARM | {"times": [180, 365]}, SEX][::order])
+    steps = [{}, ARM | {"times": [180, 365]}, SEX]
+    if is_reversed:
+        steps.reverse()
+    job = partial(run, tmp_path, table, steps)
     outcome = job(keep_saved=True)
     for curve, rows, points in curves(table, outcome.result):
         fitted = KaplanMeierFitter().fit(table.days[rows], table.died[rows])

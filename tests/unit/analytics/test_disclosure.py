@@ -41,16 +41,21 @@ class Reader:
             self._secrets.append(np.asarray(mask, float))
 
     def given_away(self) -> list[int]:
-        known, others, found = LinearConstraint(*map(np.array, zip(*self._facts, strict=True))), [], []
+        """Returns the small counts that have the same value in every table that fits what was read."""
+        facts = LinearConstraint(*map(np.array, zip(*self._facts, strict=True)))
+        other_tables = []
+        revealed = []
         for mask in self._secrets:
             count = self.true @ mask
-            for limits in ((count + 1, math.inf), (0, count - 1)):
-                if any(round(it @ mask) != count for it in others):
+            for above_or_below in ((count + 1, math.inf), (0, count - 1)):
+                if any(round(table @ mask) != count for table in other_tables):
                     break
-                other = milp(mask * 0, constraints=[known, LinearConstraint(mask, *limits)], integrality=1)
-                others += [] if other.status == INFEASIBLE else [other.x]
-            found += [] if any(round(it @ mask) != count for it in others) else [int(count)]
-        return found
+                search = milp(mask * 0, constraints=[facts, LinearConstraint(mask, *above_or_below)], integrality=1)
+                if search.status != INFEASIBLE:
+                    other_tables.append(search.x)
+            if all(round(table @ mask) == count for table in other_tables):
+                revealed.append(int(count))
+        return revealed
 
 
 def run(folder, rows, columns, kind, step):

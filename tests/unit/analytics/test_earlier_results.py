@@ -108,9 +108,10 @@ def test_server_and_silos_can_restart_after_a_result_is_known(tmp_path):
 def test_predictions_equal_statsmodels(tmp_path, step):
     table, steps = incomplete(), ({"glm": step | {"name": "model"}}, {"describe": {"columns": ["p"]}})
     found = frames(analyse(tmp_path, table, COHORT | {"p": {"compute": "predict(model)"}}, *steps))["describe"]
-    table["offset"] = np.log(table.w) * ("offset" in step)
+    table["offset"] = np.log(table.w) if "offset" in step else 0.0
     table = table.dropna() if "age" in step["formula"] else table
-    rows, formula = table.query(step.get("where", "w > 0")), step["formula"] + "+ C(silo)" * ("adjustForSilo" in step)
+    rows = table.query(step.get("where", "w > 0"))
+    formula = step["formula"] + (" + C(silo)" if "adjustForSilo" in step else "")
     model = smf.glm(formula, rows, family=getattr(sm.families, step["family"])(), offset=rows.offset).fit(tol=1e-12)
     seen = table[table.stage.isin(rows.stage)]
     expected = model.predict(seen, offset=seen.offset).agg(["count", "mean", "std"])

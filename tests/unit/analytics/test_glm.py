@@ -65,7 +65,9 @@ def test_equals_statsmodels(tmp_path, table, family, formula, weighted, robust, 
         step |= {"weights": "extra", "offset": "log(bill_length_mm)"}
         options = {"var_weights": rows.extra, "offset": np.log(rows.bill_length_mm)}
     result = fit(tmp_path, table, formula=formula, family=family, **step)
-    assert_equal(result, pooled(formula + " + C(silo)" * adjusted, rows, family, robust=robust, **options))
+    if adjusted:
+        formula += " + C(silo)"
+    assert_equal(result, pooled(formula, rows, family, robust=robust, **options))
     assert result["silos"] == 3
 
 
@@ -183,12 +185,17 @@ def test_a_cubic_in_the_calendar_year(tmp_path, response, step):
     """The reference is fitted in t = year - 2010, and expanded by the binomial theorem."""
     table, columns = years(), {"year": {}, "x": {}, "y": {}, "ill": {}}
     result = fit(tmp_path, table, columns, formula=f"{response} ~ year + I(year^2) + I(year^3) + x", **step)
-    formula = f"{response} ~ t + I(t ** 2) + I(t ** 3) + x" + " + C(silo)" * ("adjustForSilo" in step)
+    formula = f"{response} ~ t + I(t ** 2) + I(t ** 3) + x"
+    if "adjustForSilo" in step:
+        formula += " + C(silo)"
     expected = pooled(formula, table, step.get("family", "Gaussian"), robust="robust" in step)
-    names, expand = ["Intercept", "t", "I(t ** 2)", "I(t ** 3)", "x"], np.eye(5)
+    names = ["Intercept", "t", "I(t ** 2)", "I(t ** 3)", "x"]
+    # statsmodels fits powers of t = year - 2010. The binomial theorem turns them into powers of the year.
+    expand = np.eye(5)
     expand[:4, :4] = [[math.comb(power, k) * (-2010.0) ** (power - k) for power in range(4)] for k in range(4)]
     errors = np.sqrt(np.diag(expand @ expected.cov_params().loc[names, names].to_numpy() @ expand.T))
-    found, first = pd.DataFrame(result["coefficients"]), int("adjustForSilo" in step)
+    found = pd.DataFrame(result["coefficients"])
+    first = 1 if "adjustForSilo" in step else 0  # such a model publishes no intercept
     np.testing.assert_allclose(found.estimate, (expand @ expected.params[names].to_numpy())[first:], rtol=1e-6)
     np.testing.assert_allclose(found.standardError, errors[first:], rtol=1e-6)
 

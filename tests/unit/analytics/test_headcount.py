@@ -12,13 +12,18 @@ from umbel.tables.persons import PERSON
 
 @pytest.mark.parametrize("width", [1, 7, MAX_BITS])
 def test_a_person_counts_once_in_each_cell(width):
-    random, heads, used = np.random.default_rng(0), Headcount(3, width), []
+    random = np.random.default_rng(0)
+    heads = Headcount(3, width)
+    used = []
+    # The first batch adds nobody, and later ones make the array of persons grow.
     for persons, share in ((5, 0), (5, 0.8), (300, 0.8), (40, 0.8), (310, 0.8)):
-        rows = pd.DataFrame(random.integers(0, [persons, 3, min(width, 20)], (500, 3)), columns=["id", "line", "place"])
+        rows = pd.DataFrame(
+            random.integers(0, [persons, 3, min(width, 20)], (500, 3)), columns=["id", "line", "column"]
+        )
         chosen = random.random(500) < share
-        heads.add({PERSON: rows.id.to_numpy(np.float64)}, rows.line.to_numpy(), rows.place.to_numpy(), where=chosen)
+        heads.add({PERSON: rows.id.to_numpy(np.float64)}, rows.line.to_numpy(), rows.column.to_numpy(), where=chosen)
         used.append(rows[chosen])
     expected = np.zeros((2, 3, width), np.int64)
-    for (line, place), ids in pd.concat(used).groupby(["line", "place"]).id:
-        expected[:, line, place] = len(ids), ids.nunique()
+    for (line, column), ids in pd.concat(used).groupby(["line", "column"]).id:
+        expected[:, line, column] = len(ids), ids.nunique()
     np.testing.assert_array_equal(heads.counts, expected)

@@ -29,7 +29,8 @@ def test_two_groups_are_compared_as_in_scipy(tmp_path):
     table = cohort()
     step = {"by": "treated", "columns": ["age", "stage", "dead"], "tests": True}
     result = analyse(tmp_path, table, COHORT | {"dead": {"from": "died", "above": 0}}, {"describe": step})
-    found, (others, treated) = frames(result)["describe.comparisons"], (rows for _, rows in table.groupby("treated"))
+    found = frames(result)["describe.comparisons"]
+    others, treated = (rows for _, rows in table.groupby("treated"))
     numbers = ["statistic", "degreesOfFreedom", "p"]
     t = stats.ttest_ind(treated.age, others.age, equal_var=False)
     np.testing.assert_allclose(list(found.loc["age", numbers]), [t.statistic, t.df, t.pvalue])
@@ -83,7 +84,9 @@ def test_covariance_fit_and_joint_test_equal_statsmodels(tmp_path, response, fam
     table, formula = cohort(), f"{response} ~ age + stage"
     step = step | {"covariance": True, "auc": family == "Binomial"}
     found = frames(analyse(tmp_path, table, COHORT, {"glm": {"formula": formula, "family": family} | step}))
-    formula, offset = formula + " + C(silo)" * ("adjustForSilo" in step), table.w * ("offset" in step)
+    if "adjustForSilo" in step:
+        formula += " + C(silo)"
+    offset = table.w if "offset" in step else np.zeros(len(table))
     model = smf.glm(formula, table, family=getattr(sm.families, family)(), offset=offset)
     expected = model.fit(cov_type="HC0" if "robust" in step else "nonrobust", tol=1e-13)
     names, fit = found["glm"].index, found["glm.fit"].value

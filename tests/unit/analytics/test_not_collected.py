@@ -33,11 +33,10 @@ def test_a_silo_sits_out_the_steps_that_use_the_column(tmp_path, results):
     result = run_in_process(analytics.program, analytics.app, silos).result
     found = result["steps"]
     assert " ".join(text(result).split()).count("The other had not collected cost. That leaves out 150 rows.") == 3
-    assert [(step["silos"], step["rows"], step.get("leftOut")) for step in found] == [
-        (4, 600, None),
-        *[(3, 450, 150)] * 3,
-        (4, 600, None),
-    ]
+    everyone = {"silos": 4, "rows": 600, "leftOut": None}
+    with_cost = {"silos": 3, "rows": 450, "leftOut": 150}
+    bases = [{key: step.get(key) for key in everyone} for step in found]
+    assert bases == [everyone, with_cost, with_cost, with_cost, everyone]
     assert found[1]["columns"][0]["all"]["mean"] == pytest.approx(table.cost[table.silo < 3].mean(), abs=0.05)
 
 
@@ -51,11 +50,11 @@ def lacking_and_small(folder, app=analytics.app, **terms):
 
 
 def test_each_reason_for_sitting_out_is_given(tmp_path):
-    said = lacking_and_small(tmp_path)
-    assert "from 4 of 5 silos. The other had fewer than 11 usable rows." in said
-    assert "Of the others, 1 had not collected cost, and 1 had fewer than 15 usable rows." in said
-    said = lacking_and_small(tmp_path, min_cohort=4)
-    assert "minCohort is 4; 1 of the silos has not collected cost, so leave that out of the step" in said
+    report = lacking_and_small(tmp_path)
+    assert "from 4 of 5 silos. The other had fewer than 11 usable rows." in report
+    assert "Of the others, 1 had not collected cost, and 1 had fewer than 15 usable rows." in report
+    report = lacking_and_small(tmp_path, min_cohort=4)
+    assert "minCohort is 4; 1 of the silos has not collected cost, so leave that out of the step" in report
 
 
 def test_with_a_silo_of_an_earlier_release_both_reasons_are_possible(tmp_path):

@@ -60,7 +60,9 @@ def test_clustered_errors_equal_statsmodels(tmp_path, response, family, own_inte
     table, formula = visits(), f"{response} ~ kind + x"
     step = {"glm": {"formula": formula, "adjustForSilo": own_intercepts}}
     [found] = rounded(tmp_path, table, COLUMNS, step, person="id")["steps"]
-    model = smf.glm(formula + " + C(silo)" * own_intercepts, table, family=getattr(sm.families, family)())
+    if own_intercepts:
+        formula += " + C(silo)"
+    model = smf.glm(formula, table, family=getattr(sm.families, family)())
     fit = model.fit(cov_type="cluster", cov_kwds={"groups": pd.factorize(table.id)[0]}, tol=1e-12)
     for row in found["coefficients"]:
         assert (row["estimate"], row["standardError"]) == pytest.approx((fit.params[row["term"]], fit.bse[row["term"]]))
@@ -92,9 +94,16 @@ def test_one_patient_with_many_visits_is_no_group(tmp_path):
     by_rows, by_persons = (rounded(tmp_path, table, COLUMNS, *steps, person=person) for person in (None, "id"))
     for result, is_hidden in (by_rows, False), (by_persons, True):
         described, model, curves = result["steps"]
-        found = [described["groups"][2]["rows"], described["columns"][1]["groups"][2].get("mean")]
-        found += [*described["crosstabs"][0]["counts"][2][:2], model["coefficients"][2]["estimate"]]
-        assert [value is None for value in (*found, curves["curves"][2]["rows"])] == [is_hidden] * 6
+        of_third_group = {
+            "rows": described["groups"][2]["rows"],
+            "mean": described["columns"][1]["groups"][2].get("mean"),
+            "first cell": described["crosstabs"][0]["counts"][2][0],
+            "second cell": described["crosstabs"][0]["counts"][2][1],
+            "coefficient": model["coefficients"][2]["estimate"],
+            "curve": curves["curves"][2]["rows"],
+        }
+        for name, value in of_third_group.items():
+            assert (value is None) == is_hidden, name
     assert "mean" not in by_persons["steps"][0]["columns"][1]["all"], "that patient would dominate it"
     assert "Rows were counted, and not persons" in " ".join(text(by_rows).split())
     assert "About 625 rows of 150 persons" in text(by_persons)

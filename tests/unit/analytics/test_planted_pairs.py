@@ -10,6 +10,7 @@ import itertools
 import json
 import re
 from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -26,11 +27,20 @@ from umbel.sdk.questions import Refusal, SilosRefused
 TWO = {"levels": [0, 1]}
 COLUMNS = {name: {} for name in ("y", "x", "t", "few", "a_number", "b_number")} | {"a": TWO, "b": TWO}
 KINDS = ("means", "linear", "logistic", "curves", "correlation", "crosstab", "trees")
-PAIRS = [
-    pair[:: (1, -1)[number % 2]]
-    for number, pair in enumerate(itertools.combinations_with_replacement(KINDS, 2))
-    if pair != ("correlation", "crosstab")  # no column can be in both
-]
+PLANTED_SIZES = (1, 4, 10)
+
+
+def list_pairs() -> list[tuple[str, str]]:
+    pairs = []
+    for number, (first, second) in enumerate(itertools.combinations_with_replacement(KINDS, 2)):
+        if (first, second) == ("correlation", "crosstab"):  # no column can be in both
+            continue
+        # Cover both orders.
+        pairs.append((second, first) if number % 2 else (first, second))
+    return pairs
+
+
+PAIRS = list_pairs()
 
 
 def step_of(kind: str, group: str, **more) -> dict:
@@ -87,18 +97,18 @@ def published_sums(rows: pd.DataFrame, step: dict, files: dict):
 
 def recovers(rows: pd.DataFrame, *outcomes, slope: float = 1, shift: float = 0) -> bool:
     """A step with a title is about ``slope * y + shift``."""
-    found = [
-        (
-            weights.astype(float).reindex(rows.index, fill_value=0),
-            (total - shift * weights.sum()) / slope if step["title"] else total,
-        )
-        for outcome in outcomes
-        for step in outcome.result["steps"]
-        if "failed" not in step
-        for weights, total in published_sums(rows.query(step["where"] or "t > 0"), step, outcome.files)
-        if total is not None
-    ]
-    weights, sums = map(np.array, zip(*found, strict=True))
+    weights = []
+    sums = []
+    for outcome in outcomes:
+        for step in outcome.result["steps"]:
+            if "failed" in step:
+                continue
+            for of_step, total in published_sums(rows.query(step["where"] or "t > 0"), step, outcome.files):
+                if total is not None:
+                    weights.append(of_step.astype(float).reindex(rows.index, fill_value=0))
+                    sums.append((total - shift * of_step.sum()) / slope if step["title"] else total)
+    weights = np.array(weights)
+    # Look for a combination of the published sums whose weights are 1 in the planted rows, and 0 elsewhere.
     combination = np.linalg.lstsq(weights.T, rows.few, rcond=1e-10)[0]
     return np.allclose(combination @ weights, rows.few) and abs(combination @ sums - rows.y @ rows.few) < 1e-3
 
@@ -112,8 +122,10 @@ def run(folder, rows, *steps, columns=COLUMNS, settings=None, program=analytics.
 def test_two_steps_do_not_give_the_planted_rows(pair: tuple[str, str], tmp_path) -> None:
     """The steps of some pairs differ in their rows, and those of the others in their groups."""
     seed = PAIRS.index(pair)
-    rows, by_filter = table_of(seed, (1, 4, 10)[seed % 3]), "trees" in pair or pair[0] > pair[1]
-    steps = step_of(pair[0], "a"), step_of(pair[1], "a", where="few == 0") if by_filter else step_of(pair[1], "b")
+    first, second = pair
+    rows = table_of(seed, PLANTED_SIZES[seed % 3])
+    by_filter = "trees" in pair or first > second  # trees have no groups; the alphabet splits the other pairs
+    steps = step_of(first, "a"), step_of(second, "a", where="few == 0") if by_filter else step_of(second, "b")
     job = partial(run, tmp_path, rows, columns=COLUMNS | ({"y": TWO} if "crosstab" in pair else {}))
     assert recovers(rows, *map(job, steps))
     outcome = job(*steps)
@@ -124,29 +136,41 @@ def test_two_steps_do_not_give_the_planted_rows(pair: tuple[str, str], tmp_path)
         assert "Withheld" in text(outcome.result)
 
 
-# The kinds of a step about y and of one about z, the column z, and the slope and shift that turn y into z.
+class Recoding(NamedTuple):
+    """The kinds of a step about y and of one about z, and the column z, which equals slope * y + shift."""
+
+    first: str
+    second: str
+    column: dict
+    slope: float
+    shift: float
+
+
 RECODED = [
-    ("means", "linear", {"compute": "2 * y + 1"}, 2, 1),
-    ("linear", "means", {"compute": "y / 1000 + 273"}, 0.001, 273),
-    ("linear", "logistic", {"from": "Y"}, 1, 0),
-    ("curves", "logistic", {"from": "y", "levels": [1, 0], "labels": ["dead", "alive"]}, -1, 1),
-    ("logistic", "curves", {"compute": "y == 0"}, -1, 1),
-    ("linear", "crosstab", {"from": "y", "above": 0.5}, 1, 0),
-    ("means", "correlation", {"compute": "if(y > 0, 5, 2)"}, 3, 2),
-    ("linear", "trees", {"compute": "3 * y"}, 3, 0),
+    Recoding("means", "linear", {"compute": "2 * y + 1"}, slope=2, shift=1),
+    Recoding("linear", "means", {"compute": "y / 1000 + 273"}, slope=0.001, shift=273),
+    Recoding("linear", "logistic", {"from": "Y"}, slope=1, shift=0),
+    Recoding("curves", "logistic", {"from": "y", "levels": [1, 0], "labels": ["dead", "alive"]}, slope=-1, shift=1),
+    Recoding("logistic", "curves", {"compute": "y == 0"}, slope=-1, shift=1),
+    Recoding("linear", "crosstab", {"from": "y", "above": 0.5}, slope=1, shift=0),
+    Recoding("means", "correlation", {"compute": "if(y > 0, 5, 2)"}, slope=3, shift=2),
+    Recoding("linear", "trees", {"compute": "3 * y"}, slope=3, shift=0),
 ]
 
 
 def about(response: str, step: dict) -> dict:
+    """Returns the step with another column in place of y."""
     return json.loads(re.sub(r"\by\b", response, json.dumps(step)))
 
 
 @pytest.mark.parametrize("seed", range(len(RECODED)))
 def test_a_recoded_outcome_does_not_give_the_planted_rows(seed: int, tmp_path) -> None:
     first, second, column, slope, shift = RECODED[seed]
-    rows, where = table_of(seed, (1, 4, 10)[seed % 3]), "few == 0" if second == "trees" else None
+    rows = table_of(seed, PLANTED_SIZES[seed % 3])
+    where = "few == 0" if second == "trees" else None
     steps = step_of(first, "a"), about("z", step_of(second, "b", title="recoded", where=where))
-    job, reader = partial(run, tmp_path, columns=COLUMNS | {"z": column}), partial(recovers, slope=slope, shift=shift)
+    job = partial(run, tmp_path, columns=COLUMNS | {"z": column})
+    reader = partial(recovers, slope=slope, shift=shift)
     assert reader(rows, *(job(rows, step) for step in steps))
     assert not reader(rows, job(rows, *steps))
     assert not any(it.keys() & {"failed", "withheld"} for it in job(table_of(seed, 30), *steps).result["steps"])
@@ -167,7 +191,10 @@ def test_columns_are_compared_if_the_sums_of_one_give_those_of_the_other(kinds, 
     columns = {"logged": {"compute": "log(t)"}, "late": {"compute": "t >= 6"}, "thirds": {"from": "t", "cuts": [3, 6]}}
     steps = map(about, responses, map(step_of, kinds, "ab"))
     _, second = analyse(tmp_path, table_of(0, 2), COLUMNS | columns | {"alias": {"from": "y"}}, *steps)["steps"]
-    assert "together with step 1" in second["failed"] if refused else "failed" not in second
+    if refused:
+        assert "together with step 1" in second["failed"]
+    else:
+        assert "failed" not in second
 
 
 @pytest.mark.parametrize("size", [1, 4, 10])
@@ -178,10 +205,14 @@ def test_a_model_within_silos_is_refused_only_if_it_gives_the_planted_rows(basel
     if baselines == "balanced":
         rows["b"] = 1 * rows.index.isin(rows.sort_values("few").groupby("silo").tail(40).index)
         rows["a"] = rows.b - rows.few
-    steps = [step_of("means", "silo")] * (baselines == "published") + [step_of("means", "a"), step_of("within", "b")]
+    steps = [step_of("means", "a"), step_of("within", "b")]
+    if baselines == "published":
+        steps.insert(0, step_of("means", "silo"))
     job = partial(run, tmp_path, rows, columns=COLUMNS | {"silo": {"levels": [0, 1, 2]}})
     outcome = job(*steps)
-    assert recovers(rows, *map(job, steps)) == ("failed" in outcome.result["steps"][-1]) == (baselines != "unknown")
+    is_revealing = baselines != "unknown"
+    assert recovers(rows, *map(job, steps)) == is_revealing
+    assert ("failed" in outcome.result["steps"][-1]) == is_revealing
     assert not recovers(rows, outcome)
 
 
@@ -208,7 +239,9 @@ def test_a_study_with_a_few_missing_values_is_told_its_filter(tmp_path) -> None:
         steps = step_of("means", "a", columns=["y", "t", "x"], **where), *models, step_of("cox", "a", **where)
         return [it.get("failed") for it in analyse(tmp_path, rows, COLUMNS, *steps)["steps"]]
 
-    assert [it and it.split('"')[1] for it in failures()] == [None, None, "x is not missing", None]
+    means, crude, adjusted, cox = failures()
+    assert means is crude is cox is None
+    assert '"x is not missing"' in adjusted
     assert not any(failures(where="x is not missing"))
 
 
@@ -276,7 +309,8 @@ def test_a_standard_deviation_does_not_give_the_planted_row(tmp_path) -> None:
 def test_two_correlations_of_one_step_do_not_give_the_planted_row(tmp_path) -> None:
     step = step_of("correlation", "a", columns=["y", "x", "a_number", "b_number"])
     (described,) = analyse(tmp_path, table_of(0, 1), COLUMNS, step)["steps"]
-    assert [it is None for it in described["correlations"]["values"][0]] == [False, False, False, True]
+    with_y = zip(described["correlations"]["columns"], described["correlations"]["values"][0], strict=True)
+    assert [name for name, r in with_y if r is None] == ["b_number"]
 
 
 def test_leaves_give_the_targets_to_a_reader_who_knows_the_features(tmp_path) -> None:
@@ -289,14 +323,14 @@ def test_leaves_give_the_targets_to_a_reader_who_knows_the_features(tmp_path) ->
     for tree in model["gradient_booster"]["model"]["trees"]:
         members = {0: np.ones(len(rows), bool)}
         for node, left in enumerate(tree["left_children"]):
-            own, value = members[node], tree["split_conditions"][node]
+            in_node, value = members[node], tree["split_conditions"][node]
             if left > 0:
                 below = features[:, tree["split_indices"][node]] < np.float32(value)
-                members |= {left: own & below, left + 1: own & ~below}
+                members |= {left: in_node & below, left + 1: in_node & ~below}
             else:
-                leaves.append(1.0 * own)
-                sums.append(predicted[own].sum() + 10 * value * (own.sum() + 1))
-                predicted[own] += value
+                leaves.append(1.0 * in_node)
+                sums.append(predicted[in_node].sum() + 10 * value * (in_node.sum() + 1))
+                predicted[in_node] += value
     assert min(map(sum, leaves)) >= 11
     assert (abs(np.linalg.lstsq(np.array(leaves), sums, rcond=1e-9)[0] - rows.y) < 1e-4).mean() > 0.5
 

@@ -49,12 +49,15 @@ def table_of(seed: int, size: int = 0) -> tuple[pd.DataFrame, np.ndarray]:
     rows = rows.assign(
         a=random.choice(["p", "q"], count), b=random.choice(["p", "q"], count), silo=np.arange(count) % 3
     )
-    chosen = random.choice(np.flatnonzero(rows.a == "p"), size or (1, 10, random.integers(2, 10))[seed % 3], False)
+    if not size:  # the seeds take turns with the smallest size, the largest, and one between them
+        size = (1, 10, random.integers(2, 10))[seed % 3]
+    chosen = random.choice(np.flatnonzero(rows.a == "p"), size, replace=False)
     return rows.assign(y=random.normal(5000, 900, count).round(2)), np.isin(np.arange(count), chosen)
 
 
 def planted(plant: str, seed: int, size: int = 0) -> tuple[pd.DataFrame, np.ndarray, list[dict]]:
-    (rows, few), (changes, steps) = table_of(seed, size), PLANTS[plant]
+    rows, few = table_of(seed, size)
+    changes, steps = PLANTS[plant]
     names = {name: rows[name].to_numpy() for name in rows} | {
         "few": few,
         "where": np.where,
@@ -67,18 +70,18 @@ def planted(plant: str, seed: int, size: int = 0) -> tuple[pd.DataFrame, np.ndar
 def published_sums(rows: pd.DataFrame, result: dict):
     """Yields weights for the rows, and the sum of the outcome with these weights."""
     for step in (it for it in result["steps"] if "failed" not in it):
-        own = rows.query(step["where"]) if step["where"] else rows
+        used = rows.query(step["where"]) if step["where"] else rows
         if step["step"] == "glm":
-            design = patsy.dmatrix(step["formula"].partition("~")[2].replace("^", "**"), own, return_type="dataframe")
+            design = patsy.dmatrix(step["formula"].partition("~")[2].replace("^", "**"), used, return_type="dataframe")
             fitted = design @ pd.Series(
                 {it["term"].replace("^", " ** "): it["estimate"] for it in step["coefficients"]}
             )
             yield from ((it.reindex(rows.index, fill_value=0), it @ fitted) for _, it in design.items())
             continue
-        groups = [own[own[step["by"]] == it["level"]] for it in step.get("groups", ())]
+        groups = [used[used[step["by"]] == it["level"]] for it in step.get("groups", ())]
         (column,) = step["columns"]
         for group, it in zip(
-            [pd.concat(groups or [own]), *groups], [column["all"], *column.get("groups", ())], strict=True
+            [pd.concat(groups or [used]), *groups], [column["all"], *column.get("groups", ())], strict=True
         ):
             if "mean" in it:
                 yield 1.0 * rows.index.isin(group.index), it["mean"] * len(group)
@@ -96,8 +99,9 @@ def test_planted_rows_do_not_come_back(plant: str, seed: int, tmp_path) -> None:
     rows, few, steps = planted(plant, seed)
     result = analyse(tmp_path, rows, COLUMNS, *steps)
     assert not recovers(rows, few, result)
-    assert ["failed" in it for it in result["steps"]] == [*[False] * (len(steps) - 1), True]
-    assert "than 11" in result["steps"][-1]["failed"]
+    *earlier, last = result["steps"]
+    assert not any("failed" in step for step in earlier)
+    assert "than 11" in last["failed"]
     assert recovers(rows, few, analyse(tmp_path, rows, COLUMNS, *steps, min_examples=1))
 
 
@@ -154,22 +158,24 @@ def test_curves_that_differ_by_a_few_rows(tmp_path) -> None:
 @pytest.mark.parametrize(
     ("change", "shown"),
     [
-        ("u = 2 - few", [False] * 3),
-        ("u = 40 + few * x", [False] * 3),
-        ("u = 0.25 + (few | (a == 'q') & (x > 0))", [True, False, False]),
-        ("u = 0.25 + (~few & (a == 'p') | (a == 'q') & (x > 0))", [True, False, False]),
-        ("u = 1 * (x > 0)", [True] * 3),
+        ("u = 2 - few", []),
+        ("u = 40 + few * x", []),
+        ("u = 0.25 + (few | (a == 'q') & (x > 0))", ["all"]),
+        ("u = 0.25 + (~few & (a == 'p') | (a == 'q') & (x > 0))", ["all"]),
+        ("u = 1 * (x > 0)", ["all", "p", "q"]),
     ],
 )
-def test_a_mean_that_is_a_small_count_is_suppressed(change: str, shown: list[bool], tmp_path) -> None:
+def test_a_mean_that_is_a_small_count_is_suppressed(change: str, shown: list[str], tmp_path) -> None:
     rows, few = table_of(2, 3)
     step = {"describe": {"columns": ["u", "y"], "by": "a", "correlations": True}}
     result = analyse(tmp_path, rows.assign(few=few).eval(change, engine="python"), COLUMNS, step)
     (described,) = result["steps"]
     column = described["columns"][0]
-    assert ["mean" in it for it in (column["all"], *column["groups"])] == shown
-    assert (described["correlations"]["values"][0][1] is not None) == shown[0]
-    assert ("* Suppressed" in text(result)) == ("* Suppressed" in page("job", result)) == (not all(shown))
+    summaries = dict(zip(["all", "p", "q"], [column["all"], *column["groups"]], strict=True))
+    assert [name for name, summary in summaries.items() if "mean" in summary] == shown
+    assert (described["correlations"]["values"][0][1] is not None) == ("all" in shown)
+    for report in text(result), page("job", result):
+        assert ("* Suppressed" in report) == (len(shown) < len(summaries))
 
 
 def test_cross_tables_of_several_steps_are_suppressed_as_those_of_one(tmp_path) -> None:

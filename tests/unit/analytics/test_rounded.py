@@ -67,10 +67,13 @@ def test_a_few_missing_outcomes_do_not_blank_the_others(tmp_path):
     assert 0.9 * pearson < column["test"]["statistic"] < pearson
 
 
-@pytest.mark.parametrize("values", [[1] * 3, [1e6]], ids=["rare", "outlier"])
-def test_a_mean_that_is_about_a_few_rows_is_hidden(tmp_path, values):
-    table = cohort().assign(cost=lambda it: it.cost * (len(values) == 1))
-    table.loc[: len(values) - 1, "cost"] = values
+@pytest.mark.parametrize("kind", ["rare", "outlier"])
+def test_a_mean_that_is_about_a_few_rows_is_hidden(tmp_path, kind):
+    table = cohort()
+    if kind == "rare":
+        table["cost"] = np.where(table.index < 3, 1.0, 0.0)
+    else:
+        table.loc[0, "cost"] = 1e6
     [step] = rounded(tmp_path, table, COHORT, {"describe": {"columns": ["cost", "age"], "correlations": True}})["steps"]
     assert step["columns"][0]["all"] == {"count": 600, "missing": 0}
     assert step["correlations"]["values"] == [[None, None], [None, 1]]
@@ -107,7 +110,8 @@ def test_a_number_with_two_values_is_hidden_like_levels(tmp_path, codes, interce
     steps.append({"survival": {"time": "days", "event": "died", "formula": "smoker + age"}})
     logistic, survival = rounded(tmp_path, table, COHORT | {"smoker": {}}, *steps)["steps"]
     rows = logistic["coefficients"] + survival["cox"]["coefficients"]
-    assert [row["term"] for row in rows if row["estimate"] is not None] == ["Intercept"] * intercept + ["age"] * 2
+    shown = [row["term"] for row in rows if row["estimate"] is not None]
+    assert shown == (["Intercept", "age", "age"] if intercept else ["age", "age"])
 
 
 def test_the_notes_explain_a_separated_level_and_a_count_of_ten(tmp_path):
@@ -157,7 +161,7 @@ def test_a_curve_is_not_drawn_flat_where_it_is_unknown(tmp_path, run):
     dashed = re.findall(r'<polyline class="line[^>]* points="([^"]*)" stroke-dasharray', page("study", result))
     heights = [[point.split(",")[1] for point in line.split()] for line in dashed]
     assert heights
-    assert all(own[0] != own[-1] for own in heights)
+    assert all(of_line[0] != of_line[-1] for of_line in heights)
 
 
 def test_a_site_has_to_allow_rounded_results(tmp_path):

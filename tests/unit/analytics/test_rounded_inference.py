@@ -7,6 +7,7 @@ the textbook, and go through the rounding without any silos. ``pytest -s`` print
 from __future__ import annotations
 
 from functools import cache
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -50,7 +51,12 @@ def two_by_two(random, patients, effect, equal_arms=False):
     return tables.tolist(), np.log(risk / (1 - risk) / RISK * (1 - RISK))
 
 
-# Each kind of trial yields whether the exact test and the rounded one are significant, and whether the interval covers.
+class Trial(NamedTuple):
+    """What one simulated trial has found. The mean over many gives the rates. A test without an interval has NaN."""
+
+    exact_is_significant: float
+    is_significant: float
+    covers: float = np.nan
 
 
 def proportions(random, patients, effect):
@@ -59,7 +65,7 @@ def proportions(random, patients, effect):
             continue
         pearson = patients * (a * d - b * c) ** 2 / ((a + b) * (c + d) * (a + c) * (b + d))
         p = p_of_table(tuple(map(published, (a + b, a, b))), tuple(map(published, (c + d, c, d))))
-        yield pearson > 1.96**2, p < 0.05, np.nan
+        yield Trial(pearson > 1.96**2, p < 0.05)
 
 
 def means(random, patients, effect):
@@ -74,13 +80,13 @@ def means(random, patients, effect):
             groups.append({"count": published(len(values)), "step": step} | moments)
         t = (arms[1].mean() - arms[0].mean()) / np.sqrt(sum(arm.var(ddof=1) / len(arm) for arm in arms))
         p = comparison.compare_groups({"groups": groups}, 10, tests=True)["test"]["p"]
-        yield abs(t) > special.stdtrit(patients - 2, 0.975), p < 0.05, np.nan
+        yield Trial(abs(t) > special.stdtrit(patients - 2, 0.975), p < 0.05)
 
 
 def coefficient(estimate, error, persons, truth):
     row = rounded_estimate(estimate, error, persons)
     assert (row["p"] < 0.05) == (row["low"] * row["high"] > 0)
-    return abs(estimate) > 1.96 * error, row["p"] < 0.05, row["low"] < truth < row["high"]
+    return Trial(abs(estimate) > 1.96 * error, row["p"] < 0.05, row["low"] < truth < row["high"])
 
 
 def odds_ratios(random, patients, effect, equal_arms=False):
@@ -106,7 +112,7 @@ def equal_odds_ratios(random, patients, effect):
 @pytest.mark.parametrize("trials", [proportions, means, odds_ratios, equal_odds_ratios, hazard_ratios])
 def test_a_trial_keeps_its_level_its_power_and_its_coverage(trials, patients):
     random = np.random.default_rng(0)
-    _, level, _ = np.mean(list(trials(random, patients, 0)), axis=0)
+    level = np.mean([trial.is_significant for trial in trials(random, patients, 0)])
     exact_power, power, coverage = np.mean(list(trials(random, patients, POWER_80)), axis=0)
     print(f"{trials.__name__} {patients}: {level=:.3f} {exact_power=:.3f} {power=:.3f} {coverage=:.3f}")
     assert level <= 0.065
@@ -191,6 +197,7 @@ def test_the_exact_smd_is_in_its_range_also_with_a_rare_level(tmp_path):
 
 
 def trial(tmp_path, *cells):
+    """``cells``: the deaths and the survivors of the first arm, and then of the second."""
     table = pd.DataFrame({"arm": np.repeat([0, 0, 1, 1], cells), "died": np.repeat([1, 0, 1, 0], cells)})
     table = table.assign(days=np.where(table.died, 1 + table.index % 50 * 7, 365), silo=table.index % 3)
     steps = [{"describe": {"by": "arm", "columns": ["died"], "tests": True}}, {"glm": {"formula": "died ~ arm"}}]

@@ -77,7 +77,7 @@ def test_lung(tmp_path):
     )
     assert_described(baseline, table)
     for found, rows in zip(
-        overall["curves"] + by_sex["curves"], [table, *dict([*table.groupby("sex")]).values()], strict=True
+        overall["curves"] + by_sex["curves"], [table, table[table.sex == 1], table[table.sex == 2]], strict=True
     ):
         exact = KaplanMeierFitter().fit(rows.time, rows.died)
         assert len(found["points"]) > 20

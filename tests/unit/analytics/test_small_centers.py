@@ -38,7 +38,7 @@ def test_centers_of_one_to_four_rows_give_the_pooled_model(adjusted: bool, tmp_p
     rows = centers(1, 2, *[4] * 16)
     step = {"glm": {"formula": "y ~ x + u", "adjustForSilo": adjusted}}
     (model,) = analyse(tmp_path, rows, COLUMNS, step, settings=ON_SUM)["steps"]
-    expected = smf.ols("y ~ x + u" + " + C(silo)" * adjusted, rows).fit()
+    expected = smf.ols("y ~ x + u + C(silo)" if adjusted else "y ~ x + u", rows).fit()
     assert (model["silos"], model["rows"]) == (18, 67)
     for it in model["coefficients"]:
         found = it["estimate"], it["standardError"]

@@ -87,8 +87,9 @@ def test_weighted_bands_and_tests_equal_those_of_r(tmp_path, monkeypatch, is_rou
     steps = [{"survival": step | {"by": by, "weights": "w", "weightedCurves": True}} for by in ("sex", "group")]
     by_sex, by_age = rounded(tmp_path, lung(), columns, *steps)["steps"]
     limits = [(at["low"], at["high"]) for curve in by_sex["curves"] for at in curve["times"]]
-    men, women = [0.5286, 0.7035, 0.2457, 0.4225, 0.1059, 0.2536], [0.7339, 0.9044, 0.4311, 0.6759, 0.2221, 0.4794]
-    assert np.ravel(limits) == pytest.approx([*men, *women], abs=0.07 if is_rounded else 0.0006)
+    men = [(0.5286, 0.7035), (0.2457, 0.4225), (0.1059, 0.2536)]
+    women = [(0.7339, 0.9044), (0.4311, 0.6759), (0.2221, 0.4794)]
+    assert np.ravel(limits) == pytest.approx(np.ravel([*men, *women]), abs=0.07 if is_rounded else 0.0006)
     assert [(curve["medianLow"], curve["medianHigh"]) for curve in by_sex["curves"]] == [(197, 303), (345, 520)]
     tests = [step["logRank"]["statistic"] ** 0.5 for step in (by_sex, by_age)]
     assert tests == pytest.approx(np.sqrt([11.10338117, 3.910971195]), abs=0.8 if is_rounded else 1e-7)

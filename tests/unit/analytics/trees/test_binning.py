@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import numpy as np
 import pytest
 
@@ -12,13 +14,18 @@ from umbel.analytics.trees.model import Feature
 NORMAL = np.random.default_rng(0).normal(size=20_000)
 
 
-def binned(values, bins=64):
-    """Returns the edges, and the number of values in each bin."""
-    values, found = np.asarray(values, np.float64), FeatureCells(bins, 11)
+class Bins(NamedTuple):
+    edges: list[float]
+    counts: np.ndarray
+
+
+def binned(values, bins=64) -> Bins:
+    values = np.asarray(values, np.float64)
+    cells = FeatureCells(bins, min_examples=11)
     for level in range(len(SIZES)):
-        found.refine(level, counts_in(values, level, found.parents))
-    feature = Feature("x", found.edges())
-    return feature.edges, np.bincount(feature.binned(values), minlength=feature.bins)
+        cells.refine(level, counts_in(values, level, cells.parents))
+    feature = Feature("x", cells.edges())
+    return Bins(feature.edges, np.bincount(feature.binned(values), minlength=feature.bins))
 
 
 @pytest.mark.parametrize(
@@ -36,9 +43,9 @@ def test_each_frequent_value_has_a_bin_and_edges_are_round():
 
 
 def test_a_very_frequent_value_leaves_the_other_bins_to_the_rest():
-    assert len(binned([*NORMAL[:2000], *[0] * 100_000])[1]) >= 60
+    assert len(binned([*NORMAL[:2000], *[0] * 100_000]).counts) >= 60
 
 
 @pytest.mark.parametrize("values", [NORMAL[:300], NORMAL[:21], [1] * 100 + [2] * 10, [5] * 30])
 def test_no_bin_is_below_the_privacy_threshold(values):
-    assert binned(values)[1].min() >= 11
+    assert binned(values).counts.min() >= 11
