@@ -59,14 +59,16 @@ def with_forces(job: FederatedJob) -> FederatedJob:
     name = job.spec.strategy.name
     if name in BUILT_IN:
         return job
-    kind = _imported(name)
-    default = {**strategies.usual(earlier=job.defaults.earlier), **(kind.forces or _profile_of(kind).forces)}
+    strategy_class = _import_class(name)
+    default = {**strategies.usual(earlier=job.defaults.earlier), **_forces_of(strategy_class)}
     weighting = spec.strategy.weighting or default["strategy.weighting"]
     partial = spec.rounds.partial_updates or default["rounds.partialUpdates"]
     selection = spec.rounds.selection or default["rounds.selection"]
     parameters = dict(spec.strategy.parameters)
     if job.defaults.earlier:
-        inherited = {key: value for key, value in _profile_of(kind).earlier.items() if key not in kind.defaults}
+        # A job of an earlier release keeps its base class's defaults of then, unless the user's class has its own.
+        earlier = _profile_of(strategy_class).earlier
+        inherited = {key: value for key, value in earlier.items() if key not in strategy_class.defaults}
         parameters = inherited | parameters
     filled = {
         "strategy": spec.strategy.model_copy(update={"weighting": weighting, "parameters": parameters}),
@@ -76,27 +78,25 @@ def with_forces(job: FederatedJob) -> FederatedJob:
 
 
 def strategy_of(job: FederatedJob) -> Strategy:
-    """``job``: resolved. Raises StrategyError."""
+    """Creates the strategy of a resolved job. Raises StrategyError."""
     job = with_forces(job)
-    given = job.spec.strategy
+    settings = job.spec.strategy
     rounds = job.spec.rounds
-    forced = {"partialUpdates": str(rounds.partial_updates), "selection": str(rounds.selection)}
-    made = create(given.name, given.parameters, str(given.weighting), rounds=forced)
-    if given.weights and (made.uniform or isinstance(made, SingleUpdateStrategy)):
-        fault = f"is incompatible with strategy {given.name}, in which all silos have the same weight"
+    round_settings = {"partialUpdates": str(rounds.partial_updates), "selection": str(rounds.selection)}
+    strategy = create(settings.name, settings.parameters, str(settings.weighting), rounds=round_settings)
+    sees_single_updates = isinstance(strategy, SingleUpdateStrategy)
+    if settings.weights and (strategy.uniform or sees_single_updates):
+        fault = f"is incompatible with strategy {settings.name}, in which all silos have the same weight"
         raise StrategyError(f"spec.strategy.weights: {fault}; leave it out, or use another strategy")
-    if (
-        isinstance(made, SingleUpdateStrategy)
-        and given.name not in BUILT_IN
-        and not job.spec.privacy.allow_individual_release
-    ):
+    # The manifest's checks know this of the built-in strategies, but cannot import a user's class.
+    if sees_single_updates and settings.name not in BUILT_IN and not job.spec.privacy.allow_individual_release:
         remedy = "set spec.privacy.allowIndividualRelease: true"
-        raise StrategyError(f"{NAME}: {given.name} looks at single updates; {remedy}")
-    return made
+        raise StrategyError(f"{NAME}: {settings.name} looks at single updates; {remedy}")
+    return strategy
 
 
 def query_of(strategy: Strategy, down: Layout) -> Query:
-    """``down``: the model's layout."""
+    """Returns what the server and a silo exchange in a round. ``down``: the model's layout."""
     if isinstance(strategy, Algorithm):
         return Query(down, tuple(strategy.broadcasts), tuple(strategy.replies))
     return Query(down)
@@ -114,8 +114,9 @@ def create(
 
     Raises StrategyError if the name, a parameter or one of these settings is invalid for the strategy.
     """
-    made, complete = _known(name, parameters) if name in BUILT_IN else _own(name, parameters)
-    forces = made.forces or _profile_of(made).forces
+    look_up = _look_up_built_in if name in BUILT_IN else _look_up_users_class
+    strategy_class, all_parameters = look_up(name, parameters)
+    forces = _forces_of(strategy_class)
     if weighting is None:
         weighting = forces.get("strategy.weighting", "Examples")
     settings = {"strategy.weighting": weighting, **{f"rounds.{key}": value for key, value in (rounds or {}).items()}}
@@ -123,23 +124,23 @@ def create(
         if settings.get(path, forced) != forced:
             raise StrategyError(f"spec.{path}: {settings[path]} is incompatible with {name}; set it to {forced}")
     try:
-        return made(complete, weighting)
+        return strategy_class(all_parameters, weighting)
     except StrategyError:
         raise
     except Exception as error:
         raise StrategyError(f"{NAME}: {name} raised {described(error)} ({place_of(error)})") from error
 
 
-def _known(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
+def _look_up_built_in(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
     for fault in strategies.check_parameters(name, parameters):
         raise StrategyError(str(fault))
     return BUILT_IN[name], strategies.complete(name, parameters)
 
 
-def _own(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
-    found = _imported(name)
-    inherited = {key: parameter.default for key, parameter in _profile_of(found).parameters.items()}
-    defaults = {**inherited, **found.defaults}
+def _look_up_users_class(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
+    strategy_class = _import_class(name)
+    inherited = {key: parameter.default for key, parameter in _profile_of(strategy_class).parameters.items()}
+    defaults = {**inherited, **strategy_class.defaults}
     for key in parameters:
         if key not in defaults:
             remedy = nearest(key, list(defaults)) if defaults else "it has none"
@@ -149,31 +150,39 @@ def _own(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Ma
         if value is None:
             fault = f"is missing; {name} has no default for it, give a number"
             raise StrategyError(f"spec.strategy.parameters.{key}: {fault}")
-    return found, {key: value for key, value in complete.items() if value is not None}
+    return strategy_class, {key: value for key, value in complete.items() if value is not None}
 
 
-def _profile_of(kind: type[Strategy]) -> strategies.Profile:
+def _forces_of(strategy_class: type[Strategy]) -> Mapping[str, str]:
+    """Returns the job's settings that the strategy dictates, by their paths."""
+    return strategy_class.forces or _profile_of(strategy_class).forces
+
+
+def _profile_of(strategy_class: type[Strategy]) -> strategies.Profile:
     """Returns the parameters and settings of the nearest built-in base class, which a subclass has too."""
-    names = (name for base in kind.__mro__ for name, built_in in BUILT_IN.items() if built_in is base)
-    return next((strategies.STRATEGIES[name] for name in names), strategies.Profile("", {}))
+    for base in strategy_class.__mro__:
+        for name, built_in in BUILT_IN.items():
+            if built_in is base:
+                return strategies.STRATEGIES[name]
+    return strategies.Profile("", {})
 
 
-def _imported(name: str) -> type[Strategy]:
+def _import_class(name: str) -> type[Strategy]:
     module, _, attribute = name.partition(":")
     if not module or not attribute:
         raise StrategyError(f"{NAME}: unknown strategy {name}; {nearest(name, list(BUILT_IN))}")
     try:
-        found = getattr(importlib.import_module(module), attribute)
+        strategy_class = getattr(importlib.import_module(module), attribute)
     except Exception as error:  # a user's module may raise anything while it is imported
         fault = " ".join(str(error).split()) or type(error).__name__
         raise StrategyError(f"{NAME}: {name} cannot be imported ({fault}); is its module on the path?") from None
-    if not (isinstance(found, type) and issubclass(found, Strategy)):
+    if not (isinstance(strategy_class, type) and issubclass(strategy_class, Strategy)):
         raise StrategyError(f"{NAME}: {name} is not an umbel.aggregation.strategy.Strategy; make it a subclass")
-    if inspect.isabstract(found):
-        missing = ", ".join(sorted(found.__abstractmethods__))
+    if inspect.isabstract(strategy_class):
+        missing = ", ".join(sorted(strategy_class.__abstractmethods__))
         raise StrategyError(f"{NAME}: {name} does not implement all abstract methods ({missing}); write them")
-    for path, value in found.forces.items():
+    for path, value in strategy_class.forces.items():
         if path in strategies.CHOICES and value not in strategies.CHOICES[path]:
             remedy = f"use one of {', '.join(strategies.CHOICES[path])}"
             raise StrategyError(f"{NAME}: the `forces` of {name} give {path} the value {value!r}; {remedy}")
-    return found
+    return strategy_class

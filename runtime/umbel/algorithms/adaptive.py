@@ -47,9 +47,9 @@ class Adaptive(Stateful):
         self._steps += 1
         self._factor = self.rate
         if self.parameters["biasCorrection"]:
-            first = self.parameters["beta1"]
-            second = self.parameters.get("beta2", 0.0)
-            self._factor *= math.sqrt(1 - second**self._steps) / (1 - first**self._steps)
+            beta1 = self.parameters["beta1"]
+            beta2 = self.parameters.get("beta2", 0.0)  # FedAdagrad has none
+            self._factor *= math.sqrt(1 - beta2**self._steps) / (1 - beta1**self._steps)
 
     def state(self) -> dict[str, NDArray[Any]]:
         counted = {STEPS: np.array(self._steps)} if self.parameters["biasCorrection"] and self.arrays else {}
@@ -62,11 +62,14 @@ class Adaptive(Stateful):
     def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
         first = self.arrays["first"][where]
         second = self.arrays["second"][where]
+        # All steps work in place, so that a block of a large model allocates nothing.
         square = np.multiply(mean, mean, out=self._square[: len(mean)])
+        # m ← b1·m + (1 − b1)Δ
         first *= self.parameters["beta1"]
         mean *= 1 - self.parameters["beta1"]
         first += mean
         self.second_moment(second, square)
+        # η·m/(√v + τ)
         np.sqrt(second, out=square)
         square += self.parameters["tau"]
         np.divide(first, square, out=mean)

@@ -152,6 +152,7 @@ class Algorithm(FedAvg):
 
     def __init_subclass__(cls, **named: Any) -> None:
         super().__init_subclass__(**named)
+        # Scalar replies travel among an update's metrics. A subclass's list replaces that of its base.
         others = {name for name in cls.scalars if not name.startswith(SCALAR)}
         cls.scalars = frozenset({*others, *(SCALAR + name for name in cls.scalar_replies)})
 
@@ -205,8 +206,9 @@ class Algorithm(FedAvg):
     def close(self, total: Total) -> None:
         change = self.aggregate(total)
         if change is None or np.shape(change) not in ((), (1,), total.model.shape):
-            found = "None" if change is None else f"shape {np.shape(change)}"
-            raise StrategyError(f"`aggregate` returned {found}; return the model's change, shape {total.model.shape}")
+            returned = "None" if change is None else f"shape {np.shape(change)}"
+            remedy = f"return the model's change, shape {total.model.shape}"
+            raise StrategyError(f"`aggregate` returned {returned}; {remedy}")
         self._change = np.array(np.broadcast_to(change, total.model.shape), np.float64)
 
     def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:

@@ -33,28 +33,31 @@ class Apfl(Algorithm):
     def train(self, silo: Silo) -> None:
         fit = silo.fit(record=True)
         paths = fit.paths
-        own = silo.get("own", silo.model)
+        local = silo.get("own", silo.model)  # v
         alpha = silo.get("alpha", self.parameters["alpha"])
-        common = np.broadcast_to(silo.model, own.shape).copy()
-        followed = [0] * len(own)
+        common = np.broadcast_to(silo.model, local.shape).copy()  # w, as its recorded steps are replayed
+        replayed = [0] * len(local)  # the number of these steps, for each client
 
         def adapt(row: int, change: Floats, steps: float = 1.0) -> None:
-            slope = (change * (own[row] - common[row])).sum()
-            own[row] += alpha[row] * change
+            """Updates v and α of one client, whose mixture has moved by ``change``."""
+            slope = (change * (local[row] - common[row])).sum()
+            local[row] += alpha[row] * change
             alpha[row] = np.clip(alpha[row] + slope / steps, 0.0, 1.0)
 
         def after_step(row: int, change: Floats) -> Floats | None:
-            if followed[row] == len(paths[row]):
+            """Moves w one recorded step on, and returns the mixture from which the next step starts."""
+            if replayed[row] == len(paths[row]):
                 return None
             adapt(row, change)
-            common[row] = paths[row][followed[row]]
-            followed[row] += 1
-            return np.asarray(alpha[row] * own[row] + (1 - alpha[row]) * common[row])
+            common[row] = paths[row][replayed[row]]
+            replayed[row] += 1
+            return np.asarray(alpha[row] * local[row] + (1 - alpha[row]) * common[row])
 
         rest = silo.fit_personal(self._mixture(silo, silo.model), after_step=after_step if any(paths) else None)
+        # The steps that had no recorded partner count as one.
         for row, change in enumerate(rest.change):
-            adapt(row, change, max(rest.steps[row, 0] - followed[row], 1.0))
-        silo.keep("own", own)
+            adapt(row, change, max(rest.steps[row, 0] - replayed[row], 1.0))
+        silo.keep("own", local)
         silo.keep("alpha", alpha)
         silo.keep("mixture", self._mixture(silo, silo.model + fit.change))
 

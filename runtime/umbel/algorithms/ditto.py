@@ -23,8 +23,8 @@ class Ditto(Algorithm):
 
     def train(self, silo: Silo) -> None:
         silo.fit()
-        own = self.personal(silo)
-        silo.keep("own", own + silo.fit_personal(own, mu=self.parameters["lambda"]).change)
+        personal = self.personal(silo)
+        silo.keep("own", personal + silo.fit_personal(personal, mu=self.parameters["lambda"]).change)
 
     def personal(self, silo: Silo) -> Floats:
         return silo.get("own", silo.model)

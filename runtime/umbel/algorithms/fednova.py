@@ -49,9 +49,9 @@ class FedNova(FedAvg):
         self._planned = start.planned_steps
 
     def scale_bound(self) -> float:
-        return self._largest(self._planned)
+        return self._largest_scale(self._planned)
 
-    def _largest(self, planned: float) -> float:
+    def _largest_scale(self, planned: float) -> float:
         """Returns the largest scale that the cap allows for this number of planned steps; 1 if it is unknown."""
         if not self._cap or planned < 1:
             return 1.0
@@ -69,8 +69,9 @@ class FedNova(FedAvg):
         if facts.steps_done < 1:
             raise StrategyError("FedNova needs the number of steps done; count them with ctx.steps")
         length = self.length(facts.steps_done)
-        scale = min(1 / length, self._largest(self._planned or facts.steps_planned))
+        scale = min(1 / length, self._largest_scale(self._planned or facts.steps_planned))
         weight = self.weight_of(facts)
+        # Without a cap, τ_eff is the harmonic mean of the lengths. With one, it is their arithmetic mean.
         if not self._cap:
             return Admission(weight, scale, {"length": weight / length})
         return Admission(weight, scale, {"length": weight * length}, STEP_CAP if scale < 1 / length else "")

@@ -7,8 +7,7 @@ examples, so these do not count again.
 
 With a ``clientLearningRate`` lr, the step is the paper's. It has the same direction: with L = 1/lr and g_k = L(x −
 x_k), Δ_k = F_k^q g_k, h_k = q F_k^(q−1)‖g_k‖² + L F_k^q, and x −= η ΣΔ_k / Σh_k. That L suits a single local step.
-After many,
-‖g_k‖² dominates h_k, and the model hardly moves.
+After many, ‖g_k‖² dominates h_k, and the model hardly moves.
 
 Every F is divided by a reference F₀ that is fixed when the round opens. This does not change the step: r = min(F/F₀,
 16) + 10⁻¹⁰, h_k = (q/F₀) r^(q−1)‖g_k‖² + L r^q, all over F₀^q. Without it, L·F^q would be too large for the exact sum.
@@ -66,6 +65,7 @@ class QFedAvg(Strategy):
         loss = facts.scalars.get(TRAINING_LOSS, math.nan)
         if not 0 <= loss < math.inf:
             raise StrategyError("q-FedAvg needs a training loss that is finite and not negative")
+        # In the terms above, `relative` is r, `scale` is r^q, and the curvature is h_k.
         relative = min(loss / self._reference, self._cap)
         scale = math.pow(relative + FLOOR, self._q)
         sums = {"curvature": self._lipschitz * scale, "relative": relative}
@@ -79,9 +79,10 @@ class QFedAvg(Strategy):
 
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:
         rate = self.parameters["serverLearningRate"]
-        if self._client_rate:
+        # The factor applies to the mean of the m scaled updates.
+        if self._client_rate:  # ΣΔ_k / Σh_k
             self._factor = rate * self._lipschitz * aggregate.members / aggregate.sums["curvature"]
-        else:
+        else:  # L is 1, so the curvatures are the weights, and m / Σw · (Σw)² / (m Σw²) is Σw / Σw²
             self._factor = rate * aggregate.sums["curvature"] / aggregate.sums["squares"]
         # The mean of the capped losses: otherwise one silo's absurd loss would make all others negligible.
         mean = aggregate.sums["relative"] / aggregate.members

@@ -33,12 +33,14 @@ class Scaffold(Algorithm):
     plain_rate = "clientLearningRate"
 
     def train(self, silo: Silo) -> Mapping[str, Floats]:
-        common = silo.received["control"]
-        own = silo.get("control")
-        fit = silo.fit(correction=common - own)
+        server_control = silo.received["control"]
+        client_control = silo.get("control")
+        fit = silo.fit(correction=server_control - client_control)
+        # A client that returns a gradient has made one step at the server's rate.
         rate = np.where(fit.gradients, self.rate, self.parameters["clientLearningRate"])
-        change = np.where(fit.untrained, -own, -common - fit.change / (fit.steps * rate))
-        silo.keep("control", own + change)
+        # The change of c_k is −c + (x − y)/(K·lr), or takes c_k to 0 where the client does not train.
+        change = np.where(fit.untrained, -client_control, -server_control - fit.change / (fit.steps * rate))
+        silo.keep("control", client_control + change)
         return {"change": change}
 
     def aggregate(self, total: Total) -> Floats:

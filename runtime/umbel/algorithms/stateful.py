@@ -31,7 +31,7 @@ class Stateful(FedAvg):
         self._reserved = self._reserved or {name: allocate(8 * trained).view(np.float64) for name in self.initial()}
         return self._reserved.keys()
 
-    def _holding(self, name: str, values: NDArray[Any]) -> Floats:
+    def _copy_into_reserved(self, name: str, values: NDArray[Any]) -> Floats:
         """Returns a writable array with these values: the reserved one, or else ``values`` itself if possible."""
         if name not in self._reserved:
             return np.require(values, np.float64, "W")
@@ -41,7 +41,8 @@ class Stateful(FedAvg):
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:
         if not self.arrays:
             self.arrays = {
-                name: self._holding(name, np.broadcast_to(value, trained)) for name, value in self.initial().items()
+                name: self._copy_into_reserved(name, np.broadcast_to(value, trained))
+                for name, value in self.initial().items()
             }
 
     def state(self) -> dict[str, NDArray[Any]]:
@@ -51,4 +52,4 @@ class Stateful(FedAvg):
         """Takes writable arrays over without a copy, which would double their memory at a restart."""
         if state and set(state) != set(self.initial()):
             raise StrategyError(f"the checkpoint's arrays {sorted(state)} are not those of {type(self).__name__}")
-        self.arrays = {name: self._holding(name, array) for name, array in state.items()}
+        self.arrays = {name: self._copy_into_reserved(name, array) for name, array in state.items()}
