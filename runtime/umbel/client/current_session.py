@@ -54,6 +54,10 @@ class CurrentLink:
         self._up.clear()
         self._down.set()
 
+    @property
+    def is_up(self) -> bool:
+        return self._link is not None
+
     async def until_lost(self) -> None:
         """Returns when there is no link."""
         await self._down.wait()

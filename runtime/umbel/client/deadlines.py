@@ -57,7 +57,7 @@ class DeadlineReports:
         await self._code.idle()
         now = asyncio.get_running_loop().time()
         if now > running.deadline + 2 * LATE_SECONDS:
-            needed = now - running.work.asked_at
+            needed = now - running.work.began_at
             log.warning("round %d: the %s needed at least %.0f s", running.task.round, _name(running), needed)
             self._count(running, needed)
 

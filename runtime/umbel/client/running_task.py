@@ -25,6 +25,7 @@ class Work:
     """
 
     asked_at: float = 0.0
+    began_at: float = 0.0  # later, if an earlier call was still running
     due_at: float = 0.0  # the deadline of its first task; it moves only if a timeout is raised
     round_seconds: float = 0.0  # the job's timeout of a round, as far as it is known
     call: asyncio.Task[Reply] | None = None

@@ -225,6 +225,9 @@ class TaskRunner:
         now = asyncio.get_running_loop().time()
         if running.closed or now <= running.deadline - LATE_SECONDS:
             return
+        if not self._link.is_up:  # the silo may be fast enough
+            log.warning("round %d: the deadline has passed while the server could not be reached", running.task.round)
+            return
         if running.upload_began is not None:
             self.transfers.upload_time.missed(now - running.upload_began)
         if not running.sent:
@@ -250,7 +253,9 @@ class TaskRunner:
                 await asyncio.wait([earlier])  # the server's answer to it may be a refusal
             if running.reply is None:
                 if running.work.refused:
-                    running.work = Work(loop.time(), running.deadline, self._round_seconds)
+                    running.work = Work(
+                        asked_at=loop.time(), due_at=running.deadline, round_seconds=self._round_seconds
+                    )
                 await self._make_reply(running)
             await self.transfers.send(running)
             if running.not_eligible and (self._recovering is None or self._recovering.done()):
@@ -271,8 +276,9 @@ class TaskRunner:
         work = running.work
         if work.call is None:
             await self._code.idle()
-            await self.transfers.fetch_for(running)
             loop = asyncio.get_running_loop()
+            work.began_at = loop.time()
+            await self.transfers.fetch_for(running)
             upload = self.transfers.upload_time.seconds(self._code.transfer.length)
             work.lead_seconds = lead_seconds(running.task.grace_seconds, upload, running.deadline - loop.time())
             work.call = loop.create_task(self._call_code(running))

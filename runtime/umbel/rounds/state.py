@@ -64,6 +64,7 @@ class State:
         self.attempt: Attempt | None = None
         self.outcomes: do.RoundOutcomes | None = None  # kept while an attempt is being committed
         self.evaluation: EvaluationAttempt | None = None
+        self.still_evaluating: frozenset[str] = frozenset()  # silos that trained in time, but evaluated too slowly
         self.evaluate_at_once = False  # True after a commit; a server that has just started waits for its members
         self.end: do.Finish | None = None  # how the job will end, once every committed round is released
         self.announced = False  # this process has returned `Finish`

@@ -190,6 +190,12 @@ def _open_round(state: State) -> bool:
     before = state.attempt if state.going_on() else None
     tests = state.membership.select_test_silos() if state.saved.ending else {}
     state.attempt = new_attempt(state.terms, round, number, goal, invited | tests, state.now, before)
+    if not state.still_evaluating.isdisjoint(state.attempt.cohort):
+        # A silo cannot train until its evaluation has ended, which its client allows for one more timeout. That must
+        # not cost it this round.
+        state.attempt.deadline += state.terms.timeout
+        state.attempt.wrap_up_at += state.terms.timeout
+    state.still_evaluating = frozenset()
     state.attempt.standby = standby
     state.attempt.is_ending = bool(state.saved.ending)
     if state.bound:
@@ -395,8 +401,8 @@ def _while_evaluating(state: State) -> bool:
     for silo in sorted(evaluation.awaited):
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
     if over:
-        if state.end is None and state.asks_every_silo():
-            state.saved.attendance.note_evaluation(late=sum(map(state.membership.is_connected, evaluation.awaited)))
+        if state.end is None:
+            _note_late_evaluators(state, evaluation)
         state.phase = Phase.RELEASING
         state.unmasking = state.masks_evaluations
         if state.unmasking:
@@ -406,6 +412,16 @@ def _while_evaluating(state: State) -> bool:
     else:
         state.gather()
     return True
+
+
+def _note_late_evaluators(state: State, evaluation: EvaluationAttempt) -> None:
+    # A silo that was too slow in the round's training is still busy with that, and is counted there.
+    still_training = state.attempt.training if state.attempt is not None else {}
+    late = frozenset(filter(state.membership.is_connected, evaluation.awaited)).difference(still_training)
+    if state.membership.patient:
+        state.still_evaluating = late
+    if state.asks_every_silo():
+        state.saved.attendance.note_evaluation(len(late))
 
 
 def release(state: State) -> None:

@@ -240,7 +240,7 @@ async def test_a_slow_evaluation_is_not_ended_and_its_time_is_logged(server, tmp
         session.say(server.task(1, phase=pb.EVALUATE, seconds_left=0.0, **HOURS))
         await logged(caplog, "raise evaluation.timeoutSeconds")
         session.say(server.task(2, **HOURS))
-        await asyncio.sleep(1.1)  # so that it is clearly later than its deadline
+        await asyncio.sleep(1.1)  # the event itself: it has to end clearly after its deadline
         app.gate.set()
         assert (await server.updates.get())[0].round == 2
     assert "round 1: the evaluation needed at least" in caplog.text

@@ -230,6 +230,30 @@ def test_late_evaluations_give_a_warning_that_stays_at_the_end() -> None:
     assert warned(play)[warnings.EVALUATIONS_LATE].startswith("2 of the evaluations lacked a late silo")
 
 
+def test_after_a_late_evaluation_the_next_round_has_time_for_its_end() -> None:
+    play = long_rounds(evaluation={"timeoutSeconds": 50})
+    play.join_all()
+    play.updates("s0", "s1", "s2", "s3")
+    play.committed()
+    play.evaluate("s0", "s1", "s2")
+    play.wait(50)
+    assert {task.seconds_left for task in of(play.evaluated(), do.SendTask)} == {2 * TIMEOUT}
+    play.whole_round()
+    assert play.engine.view(play.now).seconds_left == TIMEOUT
+
+
+def test_a_silo_that_still_trains_is_not_counted_as_slow_to_evaluate(play: Play) -> None:
+    for _ in range(2):
+        play.updates("s0", "s1", "s2")
+        play.wait(TIMEOUT)
+        play.committed()
+        play.evaluate("s0", "s1", "s2")
+        play.wait(TIMEOUT)
+        play.evaluated()
+    assert list(warned(play)) == [warnings.SILOS_MISSING]
+    assert play.engine.view(play.now).seconds_left == TIMEOUT
+
+
 def rounds_of(play: Play, seconds: float, count: int) -> None:
     for _ in range(count):
         play.wait(seconds)

@@ -170,8 +170,8 @@ class Process:
         """Returns the error that says how the process ended: CodeFault if too many have died in a row."""
         on_purpose = child.killed
         how = await child.end(END_SECONDS)
-        if on_purpose and self._setup.place:
-            how = "was ended together with the other ranks"
+        if on_purpose:
+            how = "was ended together with the other ranks" if self._setup.place else "was ended by the client"
         if self._closed:
             return Died("was ended with the client")
         why = None if on_purpose else Failure(MEMORY if how == KILLED else CODE)
