@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 
 from umbel_operator.agent.approvals import counting
 from umbel_operator.agent.approvals.queue import ApprovalQueue
-from umbel_operator.agent.approvals.raised_deadline import Ruling, rule_on
+from umbel_operator.agent.approvals.raised_deadline import Ruling, note_suspension, rule_on
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.audit.writer import AuditRecord, unusable
@@ -47,6 +47,8 @@ class Decider:
             await _note_ends(client, managed, record)
             if client.desired != "Finished":
                 record.note(entries.decided(request_of(ruling.client), ruling.decision, ruling.answer, self.site))
+                if managed.first_started is not None:
+                    note_suspension(client, record)
             if not await record.saved() and _starts(client, ruling.decision, managed):
                 raise unusable()
         return ruling.decision, privacy

@@ -23,7 +23,7 @@ class EarlierDeadline(Decision):
 
     @property
     def message(self) -> str:
-        return f"the client may run for {self.deadline} s from its first start, and no longer: {WORDS[self.refusal]}"
+        return f"the client may run for {self.deadline} s of activity, and no longer: {WORDS[self.refusal]}"
 
 
 def seconds_left(policy: Policy, begun: float | None, now: float) -> float | None:

@@ -2,26 +2,31 @@
 
 The silo has agreed to the shorter deadline, and stopping the client would throw away its open round. So it keeps what
 it was allowed, while the longer deadline waits for an answer. The audit record says which deadline that was. The time
-counts by the silo's own clock from the client's first start here, because the hub now wants more.
+counts by the silo's own clock from the client's first start here, because the hub now wants more. Like the job's own
+count it leaves out suspensions, which the record has for that purpose.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from itertools import pairwise
 
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.counting import answers_for
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, TOO_LONG, Decision, decide
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.time_limit import EarlierDeadline, within_time_limit
+from umbel_operator.conditions import seconds
 
 # What a longer deadline can cause: with the job's own approval, in a series, and with policy.maxSeconds.
 REFUSALS = (APPROVAL_OUTDATED, APPROVAL_PENDING, TOO_LONG)
+SUSPENSION = "suspension"  # a kind of entry in the audit record
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +67,31 @@ async def rule_on(
     earlier = await rule_on_version(replace(client, deadline=deadline))
     allowed = earlier.decision
     seconds_left = deadline - (now - first_started if first_started is not None else 0.0)
+    seconds_left += _suspended_seconds(client, record, now)
     if not allowed.allowed or seconds_left <= 0:
         return asked, asked
     again = min(seconds_left, allowed.again or seconds_left)
     limited = EarlierDeadline(allowed.reason, allowed.detail, again, allowed.pinned, deadline, asked.decision.reason)
     return asked, replace(earlier, decision=limited)
+
+
+def note_suspension(client: FederatedClient, record: AuditRecord) -> None:
+    """Notes when a client that has run here is suspended, and when it may go on."""
+    is_suspended = client.desired == "Suspended"
+    if is_suspended or _suspensions(client, record):
+        record.note({"audit": SUSPENSION, "name": client.name, "uid": client.job.uid, "suspended": is_suspended})
+
+
+def _suspensions(client: FederatedClient, record: AuditRecord) -> list[Entry]:
+    subject = (SUSPENSION, client.name, client.job.uid)
+    return [entry for entry in record.known() if (entry["audit"], entry.get("name"), entry.get("uid")) == subject]
+
+
+def _suspended_seconds(client: FederatedClient, record: AuditRecord, now: float) -> float:
+    changes = _suspensions(client, record)
+    # Each state lasts until the next entry. One that waits to be stored has no time yet.
+    times = [*(seconds(entry["time"]) if "time" in entry else now for entry in changes), now]
+    return sum(end - start for entry, (start, end) in zip(changes, pairwise(times), strict=True) if entry["suspended"])
 
 
 def _last_allowed_deadline(client: FederatedClient, record: AuditRecord) -> int | None:

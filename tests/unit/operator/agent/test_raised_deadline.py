@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,9 @@ from unit.operator.agent.at_work import until
 
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals import store
+from umbel_operator.agent.audit import writer
 from umbel_operator.agent.backends.local import directory
+from umbel_operator.conditions import timestamp
 
 DAY = 86_400
 ALLOWED, EARLIER, OUTDATED = "PolicyAllows", "EarlierDeadline", "ApprovalOutdated"
@@ -72,6 +75,23 @@ async def test_the_client_stops_at_the_approved_deadline(tmp_path: Path) -> None
         for days, reason in ((6.9, EARLIER), (7.1, OUTDATED)):
             (folder / directory.BEGUN).write_text(repr(time.time() - days * DAY))
             assert await change(silo, activeDeadlineSeconds=12 * DAY) == reason
+
+
+async def test_suspensions_do_not_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client was first started eight days ago, and has been suspended for three of them."""
+    silo = AskingSilo(tmp_path)
+    async with silo.running():
+        await approve_a_week(silo)
+        (folder,) = (silo.state / "clients").iterdir()
+        (folder / directory.BEGUN).write_text(repr(time.time() - 8 * DAY))
+        for days_ago, desired in ((4, "Suspended"), (1, "Running")):
+            monkeypatch.setattr(writer, "_now", partial(timestamp, time.time() - days_ago * DAY))
+            await change(silo, desiredState=desired)
+    async with silo.running():
+        assert await change(silo, activeDeadlineSeconds=12 * DAY) == EARLIER
+        (folder / directory.BEGUN).write_text(repr(time.time() - 10.1 * DAY))
+        assert await change(silo) == OUTDATED
+    assert (await silo.command("audit")).count("suspension") == 2
 
 
 async def test_a_deadline_beyond_the_sites_maximum_does_not_stop_the_client_at_once(tmp_path: Path) -> None:
