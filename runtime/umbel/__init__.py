@@ -47,6 +47,9 @@ if TYPE_CHECKING:
         SilosRefused,
         question,
     )
+    from umbel.submitting import SubmittedJob as SubmittedJob
+    from umbel.submitting import attach as attach
+    from umbel.submitting import submit as submit
     from umbel.tables.dataframe import read_table as read_table
 
 __version__: str
@@ -71,6 +74,7 @@ _COMMANDS = {
     "read_table": "umbel.tables.dataframe",
     "Strategy": "umbel.aggregation.strategy",
     **dict.fromkeys(("Comparison", "Run", "compare", "run", "simulate"), "umbel.api"),
+    **dict.fromkeys(("SubmittedJob", "attach", "submit"), "umbel.submitting"),
 }
 _ADAPTERS = ("flower", "jax", "keras", "lightning", "sklearn", "torch", "transformers")
 _MODULES = (*_ADAPTERS, "metrics", "partition", "script")

@@ -41,7 +41,7 @@ from umbel.tensors.layout import Array
 
 @dataclass(frozen=True)
 class Run:
-    """The result of `umbel.run` or `umbel.simulate`: a job that has ended. A notebook displays its results.
+    """The result of `umbel.run`, `umbel.simulate` or `SubmittedJob.wait`. A notebook displays it.
 
     Attributes:
         outcome: ``Complete``, ``Failed`` or ``Stopped``.
@@ -164,8 +164,8 @@ def run(
         >>> run.outcome, run.model["mean"].tolist()
         ('Complete', [3.0])
     """
-    _check_not_importing("umbel.run")
-    loaded, manifest, text = _opened(job)
+    check_not_importing("umbel.run")
+    loaded, manifest, text = open_job(job)
     loaded = option_checks.with_defaults(loaded)
     paths = {name: Path(path) for name, path in (data or {}).items()}
     option_checks.check_datasets(paths, loaded, "data")
@@ -224,8 +224,8 @@ def simulate(
         >>> run.outcome, run.model["mean"].tolist()
         ('Complete', [3.0])
     """
-    _check_not_importing("umbel.simulate")
-    loaded, manifest, text = _opened(job)
+    check_not_importing("umbel.simulate")
+    loaded, manifest, text = open_job(job)
     machines = _machines(workers, engine)
     beside = read(manifest.resolve().parent) if text is None else {}
     reading = tables.for_all(loaded, table)
@@ -286,7 +286,7 @@ def compare(
         >>> [run.model["mean"].tolist() for run in comparison.runs]
         [[1.5], [3.0]]
     """
-    _check_not_importing("umbel.compare")
+    check_not_importing("umbel.compare")
     machines = _machines(workers, engine)
     told = set[str]()
     others = read_baselines(baselines if isinstance(baselines, str) else ",".join(baselines))
@@ -310,7 +310,7 @@ def _sources(jobs: str | Path | Job | Sequence[str | Path | Job]) -> list[JobSou
     listed = list(jobs) if isinstance(jobs, Iterable) and not isinstance(jobs, str) else [jobs]
     if not listed:
         raise CliError("jobs: is empty; give at least one manifest's path or umbel.Job")
-    return [JobSource(*_opened(job)[1:]) if isinstance(job, Job) else JobSource(_manifest(job)) for job in listed]
+    return [JobSource(*open_job(job)[1:]) if isinstance(job, Job) else JobSource(_manifest(job)) for job in listed]
 
 
 def _seeds(seeds: int | Iterable[int], settings: Mapping[str, Any]) -> Sequence[int]:
@@ -349,7 +349,7 @@ def _machines(workers: int, engine: str | None) -> Machines:
         raise CliError(f"engine: {error}") from None
 
 
-def _opened(job: str | Path | Job) -> tuple[FederatedJob, Path, bytes | None]:
+def open_job(job: str | Path | Job) -> tuple[FederatedJob, Path, bytes | None]:
     """Returns the job, the path of its manifest, and the manifest's text if it is not on disk."""
     if isinstance(job, Job):
         return job.manifest, _folder(job.manifest.spec.app) / "job.yaml", job.yaml().encode()
@@ -380,7 +380,7 @@ def _path(out: str | Path | None, job: FederatedJob) -> Path:
     return Path(out) if out else fresh_path(job.metadata.name)
 
 
-def _check_not_importing(function: str) -> None:
+def check_not_importing(function: str) -> None:
     """Raises CliError while a job imports the client's module, since that import would start another job."""
     if importing.get():
         words = "is called while a job imports this module; put the call below `if __name__ == '__main__':`"

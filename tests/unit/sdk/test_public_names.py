@@ -40,7 +40,10 @@ def with_marks(name: str) -> Any:
     return pytest.param(name, marks=WITH_FRAMEWORK if name.startswith(FRAMEWORKS) else ())
 
 
-# tests/flower/check_examples.py runs those that need Flower.
-@pytest.mark.parametrize("name", [with_marks(name) for name in EXAMPLES if not name.startswith("umbel.flower.")])
+# tests/flower/check_examples.py runs those that need Flower, and tests/api/test_submit.py those that need a hub.
+ELSEWHERE = ("umbel.flower.", "umbel.submit", "umbel.attach", "umbel.SubmittedJob")
+
+
+@pytest.mark.parametrize("name", [with_marks(name) for name in EXAMPLES if not name.startswith(ELSEWHERE)])
 def test_an_example_gives_what_it_shows(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run_example(name, tmp_path, monkeypatch)

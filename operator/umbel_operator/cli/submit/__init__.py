@@ -1,0 +1,1 @@
+"""The work behind `umbel.submit` and `umbel.attach`. It uses the code of `umbel status` and `umbel model`."""

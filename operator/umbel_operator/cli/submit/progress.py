@@ -1,0 +1,50 @@
+"""Shows the progress of a job on a hub: as a bar in a terminal or a notebook, and else as a line for each change."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+
+from umbel_operator.cli.results import job_screen
+from umbel_operator.kube import Object
+
+BAR_CELLS = 20
+
+
+class JobProgress:
+    """What has been shown of one job."""
+
+    def __init__(self) -> None:
+        self._redraws = sys.stdout.isatty() or "ipykernel" in sys.modules
+        self._line = ""
+        self._warnings: set[str] = set()
+
+    def show(self, job: Object) -> None:
+        warnings = list(job_screen.warnings(job))
+        for warning in warnings:
+            if warning not in self._warnings:
+                self.end_line()
+                print(f"warning: {warning}", flush=True)
+        self._warnings = set(warnings)
+        line = f"{job['metadata']['name']} {_bar(job)} {job_screen.headline(job)}"
+        if sys.stdout.isatty():
+            line = line[: shutil.get_terminal_size().columns - 1]  # a line that wraps cannot be drawn again
+        if line == self._line:
+            return
+        if self._redraws:
+            print(f"\r{line.ljust(len(self._line))}", end="", flush=True)
+        else:
+            print(line, flush=True)
+        self._line = line
+
+    def end_line(self) -> None:
+        """Lets other output begin on a line of its own."""
+        if self._redraws and self._line:
+            print(flush=True)
+            self._line = ""
+
+
+def _bar(job: Object) -> str:
+    rounds = (job.get("status") or {}).get("round") or {}
+    done = min(BAR_CELLS, BAR_CELLS * rounds.get("number", 0) // rounds["total"]) if rounds.get("total") else 0
+    return f"[{'#' * done}{'-' * (BAR_CELLS - done)}]"

@@ -1,0 +1,146 @@
+"""`umbel.submit` and `umbel.attach`: run jobs on a hub from a notebook or a pipeline.
+
+The runtime knows nothing of Kubernetes. The package umbel-operator does the work, and is found by an entry point.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from importlib.metadata import entry_points
+from pathlib import Path
+from typing import Any, Protocol
+
+import yaml
+
+from umbel.api import Run, check_not_importing, open_job
+from umbel.errors import CliError
+from umbel.job import Fault, JobError, resolve
+from umbel.manifest.built import Job
+from umbel.manifest.read import mapping
+
+ENTRY_POINTS = "umbel.hub"
+
+
+class SubmittedJob(ABC):
+    """A job on a hub, as `umbel.submit` and `umbel.attach` return it. It runs on without this process.
+
+    Each method raises `UmbelError` if the hub cannot be reached, a right is missing, or the job is gone.
+
+    Attributes:
+        name: The job's name.
+        namespace: The job's namespace at the hub.
+
+    Example:
+        >>> job = umbel.submit(umbel.Job("client:app", name="paused", image="registry.example.org/study:1"))
+        >>> job.suspend()
+        >>> job.delete()
+    """
+
+    name: str
+    namespace: str
+
+    @abstractmethod
+    def wait(self, *, out: str | Path | None = None, quiet: bool = False) -> Run:
+        """Waits for the job's end, and copies its model, history and report to this machine.
+
+        It outlasts a lost connection to the hub. Ctrl-C ends only the waiting.
+
+        Args:
+            out: The directory for the results. By default, a new one is made.
+            quiet: Whether to leave out the progress.
+
+        Raises:
+            UmbelError: The job has failed, or was deleted.
+        """
+
+    @abstractmethod
+    def status(self) -> str:
+        """Returns what `umbel status` prints."""
+
+    @abstractmethod
+    def suspend(self) -> None:
+        """Stops the job's server and clients, which keep their state."""
+
+    @abstractmethod
+    def resume(self) -> None:
+        """Lets a suspended job go on."""
+
+    @abstractmethod
+    def delete(self) -> None:
+        """Deletes the job, and waits until its name is free. Its model stays, unless ``model.retain`` is false."""
+
+
+class HubClient(Protocol):
+    """What the entry point makes of a kubeconfig and a context. ``namespace``: None for the caller's own."""
+
+    def create(self, manifest: dict[str, Any], namespace: str | None) -> SubmittedJob: ...
+
+    def attach(self, name: str, namespace: str | None) -> SubmittedJob: ...
+
+
+def submit(
+    job: str | Path | Job,
+    *,
+    namespace: str | None = None,
+    kubeconfig: str | Path | None = None,
+    context: str | None = None,
+) -> SubmittedJob:
+    """Creates a job on a hub, as `kubectl create` does. It builds no image, and never changes an existing job.
+
+    Args:
+        job: The path of a manifest or of a folder with a job.yaml, or a `Job`.
+        namespace: The job's namespace. By default, the manifest's, or else that of the context.
+        kubeconfig: The kubeconfig for the hub. By default, kubectl's, or without one the pod's service account.
+        context: The context of the kubeconfig. By default, the current one.
+
+    Raises:
+        UmbelError: The job is invalid or has no image, its name is taken, or the hub refuses it.
+
+    Example:
+        With an image, and with silos that the hub has:
+
+        >>> job = umbel.submit(umbel.Job("client:app", name="study", image="registry.example.org/study:1"))
+        >>> job.name
+        'study'
+        >>> run = job.wait()  # doctest: +SKIP
+    """
+    check_not_importing("umbel.submit")
+    loaded, path, text = open_job(job)
+    resolve(loaded)
+    spec = loaded.spec
+    has_stock_image = spec.analysis is not None and spec.prepare is None
+    if not spec.app.image and not has_stock_image:
+        remedy = "build one with `umbel build FOLDER --push IMAGE`" + (", and pass it as image=" if text else "")
+        raise JobError([Fault("spec.app.image", "is missing, and a hub runs only images", remedy)])
+    # The manifest goes as it was written, so that the hub fills in its own defaults.
+    manifest = mapping(path) if text is None else yaml.safe_load(text)
+    return _connect(kubeconfig, context).create(manifest, namespace or manifest["metadata"].get("namespace"))
+
+
+def attach(
+    name: str, *, namespace: str | None = None, kubeconfig: str | Path | None = None, context: str | None = None
+) -> SubmittedJob:
+    """Finds a job that is on a hub already, however it was submitted.
+
+    Args:
+        name: The job's name.
+        namespace: The job's namespace. By default, that of the context.
+        kubeconfig: As for `submit`.
+        context: As for `submit`.
+
+    Raises:
+        UmbelError: There is no such job.
+
+    Example:
+        >>> print(umbel.attach("study").status())
+        job      default/study
+        ...
+    """
+    return _connect(kubeconfig, context).attach(name, namespace)
+
+
+def _connect(kubeconfig: str | Path | None, context: str | None) -> HubClient:
+    for entry_point in entry_points(group=ENTRY_POINTS):
+        client: HubClient = entry_point.load()(Path(kubeconfig).expanduser() if kubeconfig else None, context)
+        return client
+    raise CliError("jobs on a hub need the package umbel-operator; install it, in the same version as umbel")

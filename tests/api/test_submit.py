@@ -1,0 +1,155 @@
+"""`umbel.submit` and `umbel.attach` with an author's rights: what they refuse, and how waiting ends. The API server is
+real. No operator runs, so the tests write the status. `tests/journeys/test_sweep.py` waits for real jobs."""
+
+from __future__ import annotations
+
+import json
+import signal
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from journeys.hub import person
+from python_examples import run_example
+from umbel_cluster import charts
+from umbel_cluster.api import Api
+from umbel_cluster.ports import free_port
+from umbel_cluster.rest import UMBEL
+
+import umbel
+from umbel import submitting
+from umbel_operator.cli import following
+from umbel_operator.cli.submit.progress import JobProgress
+from umbel_operator.conditions import Condition, merge
+
+from .hub import install, manifest
+from .proxy import Cut, Proxy, kubeconfig_for
+
+pytestmark = pytest.mark.api
+
+JOBS = f"{UMBEL}/namespaces/default/federatedjobs"
+IMAGE = "registry.example.org/study:1"
+
+
+@pytest.fixture(scope="module")
+def author(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    install(api, [])
+    for role in charts.rendered(charts.HUB, "--show-only=templates/user-roles.yaml"):
+        api.kubectl("apply", "--filename=-", input=json.dumps(role))
+    return person(api, "--clusterrole=umbel-job-author", "default", tmp_path_factory.mktemp("people") / "ada")
+
+
+@pytest.fixture(autouse=True)
+def as_author(author: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KUBECONFIG", str(author))
+    monkeypatch.setattr(following, "LOOK_SECONDS", 0.01)
+
+
+def job_named(name: str, **spec: Any) -> umbel.Job:
+    return umbel.Job("client:app", name=name, image=IMAGE, **spec)
+
+
+def stored(api: Api, name: str) -> dict[str, Any]:
+    return api.client.find(f"{JOBS}/{name}") or {}
+
+
+def fail(api: Api, name: str) -> None:
+    failed = [Condition("Progressing", "False", "Failed"), Condition("Failed", "True", "TooManyFailures", "3 attempts")]
+    status = {"conditions": merge((), failed, 1, 1e9), "round": {"number": 1, "total": 4, "progress": "1/4"}}
+    assert api.client.status("PATCH", f"{JOBS}/{name}/status", {"status": status}) == 200
+
+
+def test_the_examples_of_the_reference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("umbel.submit", "umbel.attach", "umbel.SubmittedJob"):
+        run_example(name, tmp_path, monkeypatch)
+
+
+def test_a_folder_is_submitted_as_it_is_written(api: Api, tmp_path: Path) -> None:
+    written = manifest("folder", ["a", "b", "c"])
+    written["metadata"] |= {"labels": {"team": "x"}, "annotations": {"umbel.dev/purpose": "a study"}}
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(written))
+    job = umbel.submit(tmp_path)
+    metadata = stored(api, "folder")["metadata"]
+    assert metadata["labels"] == {"team": "x"}
+    submitter = "system:serviceaccount:default:ada"
+    assert metadata["annotations"] == {"umbel.dev/purpose": "a study", "umbel.dev/submitter": submitter}
+    job.suspend()
+    assert stored(api, "folder")["spec"]["suspend"] is True
+    umbel.attach("folder").resume()
+    assert stored(api, "folder")["spec"]["suspend"] is False
+
+
+def test_another_job_of_the_name_is_never_changed(api: Api) -> None:
+    first = umbel.submit(job_named("taken", rounds=3))
+    with pytest.raises(umbel.UmbelError, match=r"has a job taken already; choose another name"):
+        umbel.submit(job_named("taken", rounds=9))
+    assert stored(api, "taken")["spec"]["rounds"]["total"] == 3
+    first.delete()
+    umbel.submit(job_named("taken", rounds=9))
+    second = stored(api, "taken")
+    first.delete()
+    for call in (first.suspend, first.wait):
+        with pytest.raises(umbel.UmbelError, match="taken: was deleted"):
+            call()
+    assert stored(api, "taken") == second
+
+
+def test_each_mistake_has_its_remedy(author: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(umbel.UmbelError, match=r"spec\.app\.image: is missing.*umbel build"):
+        umbel.submit(umbel.Job("client:app"))
+    with pytest.raises(umbel.UmbelError, match="role umbel-job-author"):
+        umbel.submit(job_named("forbidden"), namespace="kube-system")
+    with pytest.raises(umbel.UmbelError, match="namespace default has no such job"):
+        umbel.attach("unknown")
+    with pytest.raises(umbel.UmbelError, match=r"name: '\.\./pods' is not a name"):
+        umbel.attach("../pods")
+    with pytest.raises(umbel.UmbelError, match=r"no access to a hub: .*pass kubeconfig="):
+        umbel.attach("study", kubeconfig=tmp_path / "missing")
+    config = yaml.safe_load(author.read_text())
+    config["clusters"][0]["cluster"]["server"] = f"https://127.0.0.1:{free_port()}"
+    (tmp_path / "away").write_text(yaml.safe_dump(config))
+    with pytest.raises(umbel.UmbelError, match=r"unreachable.*check the network"):
+        umbel.submit(job_named("away"), kubeconfig=tmp_path / "away")
+    with pytest.raises(umbel.UmbelError, match=r"out: .* is not an empty directory"):
+        umbel.submit(job_named("occupied")).wait(out=tmp_path)
+    monkeypatch.setattr(submitting, "ENTRY_POINTS", "umbel.none")
+    with pytest.raises(umbel.UmbelError, match="need the package umbel-operator"):
+        umbel.submit(job_named("alone"))
+
+
+async def test_waiting_outlasts_an_outage_and_raises_for_a_failed_job(
+    api: Api, proxy: Proxy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The caller has an event loop, as in a notebook."""
+    job = umbel.submit(job_named("failing"), kubeconfig=kubeconfig_for(proxy, tmp_path / "kubeconfig"))
+    show = JobProgress.show
+
+    def cut_connections() -> None:
+        proxy.cuts += tuple(Cut(lambda call, _: "/failing" in call, lambda: None, before=True) for _ in range(4))
+
+    def fail_during_an_outage(progress: JobProgress, seen: dict[str, Any]) -> None:
+        show(progress, seen)
+        if len(proxy.cuts) == 4:  # at the first look
+            cut_connections()
+            fail(api, "failing")
+
+    cut_connections()
+    monkeypatch.setattr(JobProgress, "show", fail_during_an_outage)
+    with pytest.raises(umbel.UmbelError, match=r"(?s)TooManyFailures: 3 attempts.*umbel logs failing -n default"):
+        job.wait()
+    assert [bool(cut.met) for cut in proxy.cuts] == [True] * 8
+    assert "failing [#####---------------] Failed, 1/4 rounds" in capsys.readouterr().out
+
+
+def test_ctrl_c_leaves_the_job_running(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = umbel.submit(job_named("interrupted"))
+    before = stored(api, "interrupted")
+    signals = [signal.SIGINT]
+    main = threading.main_thread().ident or 0
+    monkeypatch.setattr(JobProgress, "show", lambda *_: signals and signal.pthread_kill(main, signals.pop()))
+    with pytest.raises(KeyboardInterrupt, match=r"umbel\.attach\('interrupted'"):
+        job.wait()
+    assert stored(api, "interrupted") == before
+    assert not any(thread.name.startswith("umbel.submit") for thread in threading.enumerate())
