@@ -137,6 +137,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return f"updates sent in rounds: {entry['rounds_sent']}"
         case entries.STOPPED:
             return f"updates sent so far in rounds: {entry['rounds_sent']}"
+        case "suspension":
+            return "begins" if entry["suspended"] else "ends"
         case entries.OPENED:
             return f"ledger {entry['ledger']}"
         case entries.DEBITED:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from pathlib import Path
 
@@ -10,14 +9,13 @@ import click
 
 from umbel.common import exit_codes
 from umbel.errors import CliError
+from umbel_operator.cli.following import follow_job
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.results.model import JOB, NAMESPACE
 from umbel_operator.hub import reasons
-from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
-
-LOOK_SECONDS = 1.0
+from umbel_operator.kube import FEDERATED_JOB, Kube, Object
 
 
 @click.command("status")
@@ -46,24 +44,15 @@ def status(
 
 async def _follow(kube: Kube, job: Object) -> Object:
     """Prints each change, and returns the job once it has ended. Raises CliError if it is deleted before that."""
-    meta = job["metadata"]
-    said = set[str]()
-    while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
+    shown: list[str] = []
+
+    def show_changes(job: Object) -> None:
         headline = job_screen.headline(job)
         current = [headline, *(f"warning: {warning}" for warning in job_screen.warnings(job))]
         for line in current:
-            if line not in said:
+            if line not in shown:
                 times = job_screen.times_left(job, time.time()) if line == headline else ""
                 click.echo(f"{line} ({times})" if times else line, err=True)
-        said = set(current)
-        await asyncio.sleep(LOOK_SECONDS)
-        try:
-            found = await kube.get(FEDERATED_JOB, meta["name"], meta["namespace"])
-        except ApiError as error:
-            if 400 <= error.status < 500 and error.status != 429:
-                raise
-            continue  # a job of days outlasts a restart of the API server
-        if found is None or found["metadata"]["uid"] != meta["uid"]:
-            raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model list` shows the rest")
-        job = found
-    return job
+        shown[:] = current
+
+    return await follow_job(kube, job, show_changes)
