@@ -140,5 +140,5 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
 
 def _count_training_silos(origin: Origin) -> int:
     """The rows also have the silos that a selector has added since the server's start."""
-    listed = origin.manifest["spec"]["silos"]
+    listed: list[dict[str, Any]] = origin.manifest["spec"]["silos"]
     return max(len(listed), len(origin.silos)) - sum(silo["role"] == "Evaluate" for silo in listed)
