@@ -32,6 +32,8 @@ class SubmittedJob(ABC):
 
     Example:
         >>> job = umbel.submit(umbel.Job("client:app", name="paused", image="registry.example.org/study:1"))
+        >>> job.namespace, job.name
+        ('default', 'paused')
         >>> job.suspend()
         >>> job.delete()
     """
