@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import os
 import subprocess
@@ -86,7 +87,10 @@ def first_request(world: World) -> ApprovalRequest:
 def test_a_running_job_keeps_its_values_and_its_approval(old_hub: dict[str, Any], name: str, restored: bool) -> None:
     before = old_hub[name]
     world = World()
-    world.obj = before["job"]
+    world.obj = copy.deepcopy(before["job"])
+    # A real API server has stored these defaults of that release's CRD in the job. The one in memory stores none.
+    world.obj["spec"].setdefault("rounds", {})["gatherSeconds"] = 60
+    world.obj["spec"].setdefault("evaluation", {})["timeoutSeconds"] = 120
     world.objects = {key(obj): obj for obj in before["objects"] if not (restored and obj["kind"] == "ConfigMap")}
     world.settle()
     assert world.one("ConfigMap")["data"] == before["manifest"]
