@@ -21,6 +21,7 @@ from umbel_operator.agent.backends.kubernetes import diagnosis
 from umbel_operator.agent.backends.local import restarts
 from umbel_operator.agent.backends.slurm import backend as slurm
 from umbel_operator.agent.backends.slurm import queue
+from umbel_operator.hub import lease
 from umbel_operator.hub.control import orphans
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
@@ -114,6 +115,7 @@ TIMES = {
     "A job's server: Its node is silent.": [s(pod.NODE_SECONDS), s(reconcile.NODE_LOST_SECONDS)],
     "A job's server: It ends with exit code 2: wrong settings or a damaged checkpoint.": [f"**{server_pod.TRIES}**"],
     "A job's server: It ends with exit code 0 and does not answer the operator again.": [s(job_stage.SILENT_SECONDS)],
+    "The hub's operator: The process or its node fails.": [s(lease.LEASE_SECONDS)],
     "The hub's operator: It stays down.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT)],
     "The hub's operator: Its watches stop delivering events.": [minutes(health.DEAF_SECONDS + CHART_PROBE)],
     "The hub's operator: A connection to the API dies unnoticed.": [s(kube.client.WATCH_SECONDS)],

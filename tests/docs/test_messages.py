@@ -23,7 +23,7 @@ from .text import ROOT, anchors
 PACKAGES = ("runtime/umbel", "operator/umbel_operator")
 SEGMENT = r"(?:\.\w+|\.\{\}|\[[\w{}]*\])"
 STYLES = "report"  # the folders of this name, whose CSS variables look like options
-# Messages also name these options of other programs: builders, sbatch, systemctl, journalctl, kubectl and wsl.
+# Messages also name these options of other programs: builders, apt, sbatch, systemctl, journalctl, kubectl and wsl.
 FOREIGN_OPTIONS = {
     "--platform",
     "--cpus-per-task",
@@ -35,6 +35,10 @@ FOREIGN_OPTIONS = {
     "--install",
     "--no-cache",
     "--server-side",
+    "--no-install-recommends",
+    "--format",
+    "--network",
+    "--force",
 }
 NO_FIELDS = {"silo.fit"}
 

@@ -26,7 +26,7 @@ from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Resul
 from umbel.common.failure import CODE, DATA, Failure
 from umbel.common.script_command import ScriptCommand
 from umbel.core import example_dp
-from umbel.core.caller import Unfinished, UserCodeCaller
+from umbel.core.caller import Unfinished, UserTaskWorker
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
@@ -74,7 +74,7 @@ class SiloInfo:
     client: str = ""
 
 
-class CheckedClient(UserCodeCaller):
+class CheckedClient(UserTaskWorker):
     """The user's client in a real silo, with the checks of what it returns.
 
     If a client has several ranks, each has a `CheckedClient`, but only the first has ``files``. Raises AppError if the

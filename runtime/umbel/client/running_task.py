@@ -16,7 +16,7 @@ AnyReply = TypeVar("AnyReply", bound=Reply)
 
 
 @dataclass(eq=False)
-class Work:
+class TaskWork:
     """One call of the user's code, for one round and one model. Times are on the event loop's clock.
 
     ``call`` has the plain result, and is None until the model has arrived. ``stopping`` means that the user's code has
@@ -76,7 +76,7 @@ class RunningTask:
 
     task: pb.Task
     deadline: float
-    work: Work = field(default_factory=Work)
+    work: TaskWork = field(default_factory=TaskWork)
     reply: Reply | None = None
     closed: bool = False
     sent: bool = False

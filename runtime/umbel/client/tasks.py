@@ -22,7 +22,7 @@ from umbel.client.deadlines import LATE_SECONDS, DeadlineReports
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.messages import declare
 from umbel.client.protection import Protection
-from umbel.client.running_task import Reply, RunningTask, Work
+from umbel.client.running_task import Reply, RunningTask, TaskWork
 from umbel.client.task_transfers import TaskTransfers
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
@@ -86,7 +86,7 @@ class TaskRunner:
             self._start(running)
         else:
             self.drop()
-            self._start(RunningTask(task, now + task.seconds_left, Work(asked_at=now)))
+            self._start(RunningTask(task, now + task.seconds_left, TaskWork(asked_at=now)))
 
     def wrap_up(self, message: pb.WrapUp) -> None:
         running = self._open_task(pb.TRAIN, message.round, message.attempt)
@@ -217,7 +217,7 @@ class TaskRunner:
         if was_open and not self._leaving:
             now = asyncio.get_running_loop().time()
             running.task.seconds_left = running.deadline - now
-            self._start(RunningTask(running.task, running.deadline, Work(asked_at=now)))
+            self._start(RunningTask(running.task, running.deadline, TaskWork(asked_at=now)))
 
     def _report_if_late(self, running: RunningTask) -> None:
         """The server closes a round a moment before this clock would. If a result was sent completely, the server's
@@ -253,7 +253,7 @@ class TaskRunner:
                 await asyncio.wait([earlier])  # the server's answer to it may be a refusal
             if running.reply is None:
                 if running.work.refused:
-                    running.work = Work(
+                    running.work = TaskWork(
                         asked_at=loop.time(), due_at=running.deadline, round_seconds=self._round_seconds
                     )
                 await self._make_reply(running)

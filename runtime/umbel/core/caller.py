@@ -7,7 +7,7 @@ which explains the mistake where it happens.
 It promises the user's code a fresh working copy of the model, and random seeds that depend only on the job, the round
 and the silo. It promises the rest of Umbel that a result has the model's layout and only finite weights.
 
-A real silo and a simulation each have a subclass of `UserCodeCaller`. It says where the client object, its context and
+A real silo and a simulation each have a subclass of `UserTaskWorker`. It says where the client object, its context and
 its time come from, and who is told about a fault.
 """
 
@@ -61,7 +61,7 @@ class Unfinished(ReturnError):
     """The time ran out, and the finished steps cannot be sent. The user's code is not at fault."""
 
 
-class UserCodeCaller(ABC):
+class UserTaskWorker(ABC):
     """The one place that calls the methods of the user's client, and checks their results.
 
     ``working`` is a buffer for the model that the user's code gets. ``follows`` is true at a client's further ranks,

@@ -87,7 +87,7 @@ class Int4Updates:
             mine, theirs = region.of(result)[piece.values], region.of(received)[piece.values]
             errors = residual[self._residual_starts[index] : self._residual_starts[index + 1]]
             encoded = reply[piece.bytes]
-            done = loops.Done() if is_gradient else loops.encode_update(mine, theirs, errors, limit, encoded)
+            done = loops.BlockResult() if is_gradient else loops.encode_update(mine, theirs, errors, limit, encoded)
             if done.values < len(mine):
                 rest = slice(done.values, None)
                 _encode(mine[rest], None if is_gradient else theirs[rest], errors[rest], limit, encoded[done.bytes :])

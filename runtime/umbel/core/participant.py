@@ -2,7 +2,7 @@
 
 A simulation is only useful if it computes what the real job would. So there is one implementation of what a silo does,
 and it works on batches. A real silo is a batch of one client, and a simulation passes many virtual clients at once.
-What differs between the two, such as the clock and where an error is reported, is in the `UserCodeCaller` that the
+What differs between the two, such as the clock and where an error is reported, is in the `UserTaskWorker` that the
 participant is given.
 
 The participant runs the algorithm's client-side logic, if there is any, and has the caller call the user's code. It
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from umbel.core.caller import TRAINING_LOSS, UserCodeCaller
+from umbel.core.caller import TRAINING_LOSS, UserTaskWorker
 from umbel.core.int4_update import Int4Updates
 from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.api import Unsuitable
@@ -37,7 +37,7 @@ class Participant:
     ``reply`` is a real silo's memory for a whole reply. Raises StrategyError if the job's algorithm is unknown.
     """
 
-    def __init__(self, caller: UserCodeCaller, reply: Bytes | None = None) -> None:
+    def __init__(self, caller: UserTaskWorker, reply: Bytes | None = None) -> None:
         self.caller = caller
         job = caller.job
         self._job = job

@@ -26,39 +26,39 @@ Values = NDArray[Any]
 Bytes = NDArray[np.uint8]
 
 
-class Done(NamedTuple):
+class BlockResult(NamedTuple):
     """How many ``values`` from the start an Int4 loop has done, and how many encoded ``bytes`` these are."""
 
     values: int = 0
     bytes: int = 0
 
 
-def encode_update(trained: Values, received: Values, residual: Values, limit: float, encoded: Bytes) -> Done:
+def encode_update(trained: Values, received: Values, residual: Values, limit: float, encoded: Bytes) -> BlockResult:
     """Encodes trained − received + residual, while that is within ±``limit``, and updates the residual."""
     kernel = _find("encode_update", trained, received, residual, encoded)
     if kernel is None or residual.dtype != "bfloat16":
-        return Done()
+        return BlockResult()
     blocks = _as_blocks(trained), _as_blocks(received), _as_blocks(residual), _as_rows(encoded, len(trained))
     return _run_int4(kernel, *blocks, min(limit, LARGEST_USUAL), float_blocks=2)
 
 
-def decode(encoded: Bytes, update: Values) -> Done:
+def decode(encoded: Bytes, update: Values) -> BlockResult:
     """Decodes into ``update``, which must not overlap ``encoded``."""
     kernel = _find("decode", update, encoded)
-    return _run_int4(kernel, _as_rows(encoded, len(update)), _as_blocks(update)) if kernel else Done()
+    return _run_int4(kernel, _as_rows(encoded, len(update)), _as_blocks(update)) if kernel else BlockResult()
 
 
-def add_difference(encoded: Bytes, weights: Values) -> Done:
+def add_difference(encoded: Bytes, weights: Values) -> BlockResult:
     """Adds the decoded values to ``weights``."""
     kernel = _find("add_difference", weights, encoded)
-    return _run_int4(kernel, _as_rows(encoded, len(weights)), _as_blocks(weights)) if kernel else Done()
+    return _run_int4(kernel, _as_rows(encoded, len(weights)), _as_blocks(weights)) if kernel else BlockResult()
 
 
-def advance_weights(master: Values, weights: Values, encoded: Bytes) -> Done:
+def advance_weights(master: Values, weights: Values, encoded: Bytes) -> BlockResult:
     """Encodes master − weights, and adds the decoded values to ``weights``, which stay finite."""
     kernel = _find("encode_difference", weights, master, encoded)
     if kernel is None or master.dtype != np.float32 or _find("add_difference", weights) is None:
-        return Done()
+        return BlockResult()
     done = _run_int4(kernel, _as_blocks(master), _as_blocks(weights), _as_rows(encoded, len(weights)))
     return add_difference(encoded[: done.bytes], weights[: done.values])
 
@@ -112,13 +112,13 @@ def _find(name: str, weights: Values, *others: Values) -> Callable[..., Any] | N
     return kernel
 
 
-def _run_int4(kernel: Callable[..., int], *arguments: Any, float_blocks: int = 1) -> Done:
+def _run_int4(kernel: Callable[..., int], *arguments: Any, float_blocks: int = 1) -> BlockResult:
     """Gives a kernel its scratch memory, and erases that afterwards, since it holds a block of the update."""
     scratch = [*np.empty((float_blocks, BLOCK), np.float32), np.empty(BLOCK, np.uint8)]
     blocks = kernel(*arguments, *scratch)
     for array in scratch:
         array.fill(0)
-    return Done(blocks * BLOCK, blocks * BLOCK_BYTES)
+    return BlockResult(blocks * BLOCK, blocks * BLOCK_BYTES)
 
 
 def _count_whole_blocks(count: int) -> int:

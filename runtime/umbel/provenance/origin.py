@@ -25,7 +25,9 @@ UNRECORDED_RELEASE = "0.5.0 or earlier"
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """``made_by``: `HUB`, `RUN` or `SIMULATION`. ``releases``: each one that has run the job, in order.
+    """How a job's model was made, as its server or simulation stores it.
+
+    ``made_by``: `HUB`, `RUN` or `SIMULATION`. ``releases``: each one that has run the job, in order.
 
     ``outcome`` and the fields after it are empty until the job has ended. ``edits``: the values that were changed
     while it ran. ``tensors``: those of the final model, so that a report need not read that.

@@ -8,7 +8,7 @@ from umbel.rounds.actions import RoundOutcomes
 
 
 @dataclass(slots=True)
-class Attendance:
+class MissedRounds:
     """The counts of a job in which every round asks every silo.
 
     ``slow`` and ``absent`` are numbers of silos in the last committed round. A slow one was still training at a

@@ -35,7 +35,7 @@ class Loading:
 
 
 @value
-class GaveUp:
+class ClientFailed:
     """A silo's client has ended with a failure, so the silo is not expected back soon."""
 
     silo: str
@@ -265,7 +265,7 @@ class Tick:
 Event = (
     Joined
     | Loading
-    | GaveUp
+    | ClientFailed
     | Declared
     | Left
     | UpdateArrived

@@ -23,7 +23,7 @@ def handle(state: State, event: ev.Event) -> None:
             _joined(state, event)
         case ev.Loading():
             state.membership.begin_loading(event.silo, state.now)
-        case ev.GaveUp():
+        case ev.ClientFailed():
             state.membership.give_up(event.silo)
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)

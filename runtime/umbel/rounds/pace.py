@@ -12,7 +12,7 @@ LAST_SHARE = 0.25  # of the job's deadline
 
 @dataclass(slots=True)
 class RoundPace:
-    """``durations``: the active seconds of the latest rounds, each from its opening to the end of its evaluation."""
+    """The active seconds of the latest rounds, each from its opening to the end of its evaluation."""
 
     durations: list[float] = field(default_factory=list)
 

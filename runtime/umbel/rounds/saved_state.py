@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attendance import Attendance
+from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
@@ -68,7 +68,7 @@ class SavedState:
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
-    attendance: Attendance = field(default_factory=Attendance)
+    attendance: MissedRounds = field(default_factory=MissedRounds)
     pace: RoundPace = field(default_factory=RoundPace)
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
@@ -162,7 +162,7 @@ class SavedState:
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),
-            attendance=Attendance(**data.get("attendance", {})),
+            attendance=MissedRounds(**data.get("attendance", {})),
             pace=RoundPace(list(data.get("round_seconds", ()))),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),

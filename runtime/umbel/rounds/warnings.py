@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from umbel.job import FederatedJob
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attendance import Attendance
+from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.stopping import EarlyStopping
 
 # The kinds of warnings, which are also the reasons of the job's condition.
@@ -84,7 +84,7 @@ def warnings_of(
 
 
 def attendance_warnings(
-    counts: Attendance, timeout: float, evaluation_timeout: float, *, ended: bool
+    counts: MissedRounds, timeout: float, evaluation_timeout: float, *, ended: bool
 ) -> dict[str, str]:
     """Returns the warnings about silos that miss rounds or evaluations, by their kinds. They go when the cause does."""
     warnings = {}

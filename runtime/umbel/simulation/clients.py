@@ -43,7 +43,7 @@ class Clients(ABC):
 
     batch = 1
     partitions: Sequence[str] = ()
-    published: Mapping[str, float] = {}  # see `UserCodeCaller`
+    published: Mapping[str, float] = {}  # see `UserTaskWorker`
 
     def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.failure import Failure
-from umbel.core.caller import Unfinished, UserCodeCaller
+from umbel.core.caller import Unfinished, UserTaskWorker
 from umbel.core.participant import Participant
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
@@ -76,7 +76,7 @@ class ExampleCounter:
         return counts
 
 
-class OneByOne(Clients, UserCodeCaller):
+class OneByOne(Clients, UserTaskWorker):
     """The virtual clients of a job, trained one after the other in this process.
 
     Args:
@@ -90,7 +90,7 @@ class OneByOne(Clients, UserCodeCaller):
 
     def __init__(self, app: Client, plan: SimulationPlan, job: JoinedJob, *, lasting: bool = False) -> None:
         Clients.__init__(self, plan, job)
-        UserCodeCaller.__init__(self, job, job.model.empty())
+        UserTaskWorker.__init__(self, job, job.model.empty())
         self.app = app
         self._new_app = copier(app)
         self._participant = Participant(self)

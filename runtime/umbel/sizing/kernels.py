@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from umbel.fused.compiler import DTYPES, Kernel
+from umbel.manifest.strategies import STRATEGIES
 from umbel.sizing.need import MIB
 from umbel.tensors.codecs import INT4
 from umbel.tensors.layout import Layout
@@ -36,7 +37,7 @@ def choose_for_server(layout: Layout, update_codec: str, model_codec: str, strat
     kernels = [Kernel("decode", dtype) for dtype in dtypes if update_codec == INT4]
     kernels += [Kernel("add_to_sum", dtype) for dtype in dtypes]
     kernels.append(Kernel("read_sum", "float64"))
-    if strategy == "DiLoCo":
+    if strategy in STRATEGIES and "momentum" in STRATEGIES[strategy].parameters:
         kernels.append(Kernel("step_nesterov", "float64"))
     kernels.append(Kernel("move_weights", "float32"))
     if model_codec == INT4:

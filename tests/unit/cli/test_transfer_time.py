@@ -16,8 +16,10 @@ MODEL = ModelSize(Layout.build([("w", "float32", (175 * MB // 4,), False)]))
 
 
 def job(timeout: int) -> FederatedJob:
+    """Its server has room for two uploads at a time."""
     silos = [{"name": f"silo-{n}", "dataset": "none"} for n in range(10)]
     spec = {"app": {"client": "a:b"}, "silos": silos, "rounds": {"total": 1, "timeoutSeconds": timeout}}
+    spec["server"] = {"uploadMemory": "64Mi"}
     found = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "x"}, "spec": spec}
     return manifest.resolve(FederatedJob.model_validate(found))
 

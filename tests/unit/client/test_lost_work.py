@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from umbel.client import notices
-from umbel.client.running_task import RunningTask, Work
+from umbel.client.running_task import RunningTask, TaskWork
 from umbel.client.usercode import remote
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
@@ -53,7 +53,7 @@ async def joined(folder: Path, algorithm: str = ""):
 
 def task(round_: int) -> RunningTask:
     now = asyncio.get_running_loop().time()
-    return RunningTask(pb.Task(phase=pb.TRAIN, round=round_), now, Work(due_at=now))
+    return RunningTask(pb.Task(phase=pb.TRAIN, round=round_), now, TaskWork(due_at=now))
 
 
 async def test_after_a_call_that_hangs_the_next_task_gets_a_new_process(tmp_path, monkeypatch):

@@ -129,7 +129,7 @@ def test_a_round_is_abandoned_early_when_all_awaited_members_have_given_up(play:
     play.updates("s0", "s1")
     play.leave("s2", "s3")
     for silo in ("s2", "s3"):
-        play.tell(ev.GaveUp(silo))
+        play.tell(ev.ClientFailed(silo))
     assert of(play.wait(14), do.Abandon) == []
     assert only(play.wait(1), do.Abandon).reason == reasons.QUORUM_LOST
 

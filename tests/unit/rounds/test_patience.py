@@ -75,7 +75,7 @@ def test_a_silo_that_the_quorum_needs_is_waited_for_until_the_deadline(play: Pla
 def test_a_silo_that_has_given_up_gets_only_the_short_waits(play: Play) -> None:
     play.updates("s0", "s1", "s2")
     play.leave("s3")
-    play.tell(ev.GaveUp("s3"))
+    play.tell(ev.ClientFailed("s3"))
     assert of(play.wait(15), do.Commit)
     evaluate_and_release(play)
     assert play.phase == "Gathering"

@@ -17,7 +17,9 @@ LOOK_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """``client``: what a hub would ask of this silo, with one task. ``show`` gets the output of the trial's process,
+    """One run of a job by this silo alone.
+
+    ``client``: what a hub would ask of this silo, with one task. ``show`` gets the output of the trial's process,
     and ``tell`` a message for the administrator."""
 
     client: FederatedClient

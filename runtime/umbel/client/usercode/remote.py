@@ -14,7 +14,7 @@ from umbel.client.ending import final_round
 from umbel.client.files import remove_unfinished
 from umbel.client.notices import Notices
 from umbel.client.ranks.leader import Leader
-from umbel.client.running_task import Reply, RunningTask, Work
+from umbel.client.running_task import Reply, RunningTask, TaskWork
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, DiskFault, Process
 from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
@@ -184,7 +184,7 @@ class UserCode:
         """The current call has to return soon."""
         self._process.stop(self._calls)
 
-    def hung_at(self, work: Work) -> float:
+    def hung_at(self, work: TaskWork) -> float:
         """Returns the time from which a call that has not returned counts as hung."""
         return work.due_at + self._overrun * max(work.round_seconds, MIN_OVERRUN_SECONDS)
 

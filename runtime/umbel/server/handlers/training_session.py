@@ -133,7 +133,7 @@ class TrainingSession(MemberSession):
         super()._gave_up(failure)
         self._driver.preflights.gave_up(self._silo, failure.reason)
         self._sessions.handover.gave_up(self._silo)
-        self._driver.feed(ev.GaveUp(self._silo))
+        self._driver.feed(ev.ClientFailed(self._silo))
 
     def _leave(self, channel: Channel) -> None:
         self._driver.feed(ev.Left(self._silo, channel.number))

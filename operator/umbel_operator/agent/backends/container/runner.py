@@ -50,7 +50,10 @@ def command(folder: Path, *, ends_with_caller: bool = False) -> list[str]:
 
 
 class Runner:
-    """``parent``: the process whose end also ends the container; None if it is to outlive everyone."""
+    """Runs one container from outside it.
+
+    ``parent``: the process whose end also ends the container; None if it is to outlive everyone.
+    """
 
     def __init__(self, folder: Path, parent: int | None) -> None:
         self._folder = folder
