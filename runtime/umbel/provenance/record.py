@@ -140,5 +140,6 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
 
 def _count_training_silos(origin: Origin) -> int:
     """The rows also have the silos that a selector has added since the server's start."""
-    listed: list[dict[str, Any]] = origin.manifest["spec"]["silos"]
-    return max(len(listed), len(origin.silos)) - sum(silo["role"] == "Evaluate" for silo in listed)
+    listed = origin.manifest["spec"]["silos"]
+    test_silos = [silo for silo in listed if silo["role"] == "Evaluate"]
+    return max(len(listed), len(origin.silos)) - len(test_silos)
