@@ -73,7 +73,7 @@ def next_model(
                 change = accumulator.mean(index, start, stop)
                 if region.trained:
                     squares += float(np.dot(change, change))
-                    change = strategy.step(aggregate, change, slice(done + start, done + stop))
+                    change = _take_step(strategy, aggregate, change, slice(done + start, done + stop))
                 elif not changed:
                     changed = bool((change.astype(old.dtype) != old if region.dtype in FLOATS else change).any())
                 if region.trained and region.dtype in masters:
@@ -101,6 +101,12 @@ def trained_mean(accumulator: MeanSource) -> Floats:
         for start in range(0, region.count, BLOCK)
     ]
     return np.concatenate([np.zeros(0), *blocks])
+
+
+def _take_step(strategy: Strategy, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
+    """Returns the strategy's step in memory that may be overwritten. The strategy may return a view of its state."""
+    step = strategy.step(aggregate, mean, where)
+    return step.copy() if step is not mean and isinstance(step, np.ndarray) else step
 
 
 def _move(old: Values, change: Floats, new: Values) -> bool:
