@@ -33,6 +33,9 @@ def is_installed() -> bool:
 
 def compile_kernels(kernels: Sequence[Kernel], is_stopped: Callable[[], bool] = bool) -> None:
     """Adds kernels to `compiled`, one by one. Nothing is written to disk."""
+    # If the user's code logs at the level DEBUG, one kernel would add thousands of records to the silo's log.
+    numba_log = logging.getLogger("numba")
+    numba_log.setLevel(numba_log.level or logging.WARNING)
     try:
         from umbel.fused.kernels import compile_kernel
 

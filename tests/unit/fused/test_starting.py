@@ -93,5 +93,12 @@ def test_a_fork_waits_for_the_compiler_which_needs_no_cache(tmp_path: Path) -> N
 
 @pytest.mark.frameworks
 @pytest.mark.process
+def test_the_compiler_stays_out_of_a_users_debug_log() -> None:
+    code = "import logging; logging.basicConfig(level='DEBUG'); compile_kernels([KERNEL]); print(len(compiled))"
+    assert run_python(code) == "1\n"
+
+
+@pytest.mark.frameworks
+@pytest.mark.process
 def test_a_process_ends_cleanly_while_it_compiles() -> None:
     assert run_python("compile_in_background([KERNEL])") == ""
