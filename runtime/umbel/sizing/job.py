@@ -27,6 +27,7 @@ IDLE_BYTES = 90 * MIB  # the server without a model
 NETWORK_BYTES = 70 * MIB  # its buffers in each direction, and what the allocator keeps of them
 PROCESS_BYTES = 200 * MIB  # what the server needs beside the process of `initial`
 SPOOLING_BYTES = 28 * MIB  # of these, for each silo of a server with the spool
+TRACKER_BYTES = 256 * MIB  # left free for a tracker's library and its storage drivers; MLflow's import takes 84 MiB
 RANKS = "umbel.dev/tasks"  # among a silo's resources
 DEVICE_BYTES = 44 * 1024  # for each connected device of a pool
 # Bytes for each value; see `Accumulator` and `ValueSum`.
@@ -171,14 +172,15 @@ class _ArraySizes:
         query = self.query
         uploaders = min(self.members, math.ceil(self.updates * (spec.rounds.over_selection or 2)))
         # What a strategy class of the user's keeps is unknown, so it is unknown what memory is spare.
-        may_grow = spec.server.upload_bytes is None and spec.strategy.name in BUILT_IN and spec.rounds.total > 0
+        may_use_spare = spec.strategy.name in BUILT_IN and spec.rounds.total > 0
+        may_grow = may_use_spare and spec.server.upload_bytes is None
         # Finer sums double the accumulators. With masks, they double the masked sum and its two buffers too.
         finer_sums = WEIGHT_SUM_BYTES * query.size * (1 + len(query.replies)) + 3 * self.masked
         chosen = kernels.choose_for_server(query.down, self.update_codec, self.model_codec, spec.strategy.name)
         return Demand(
             required=self.server_memory().peak,
-            unforeseen=0 if self.spools else finer_sums,
-            kernels=tuple(chosen) if spec.rounds.total else (),
+            unforeseen=(0 if self.spools else finer_sums) + (TRACKER_BYTES if spec.tracking else 0),
+            kernels=tuple(chosen) if may_use_spare else (),
             members=self.members,
             uploaders=(uploaders if spec.pool else self.members) if may_grow else 0,
             update=0 if self.spools else self.update,

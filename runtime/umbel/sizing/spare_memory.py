@@ -23,7 +23,7 @@ class Demand:
 
     Attributes:
         required: Its estimated peak, in bytes.
-        unforeseen: The bytes that a round with very unequal weights takes in addition.
+        unforeseen: The bytes that trackers, and a round with very unequal weights, may take in addition.
         kernels: The fused loops that would repay their compilation.
         members: The silos, or the devices that may be connected.
         uploaders: How many of them may upload at the same time; 0 if buffers and windows must not grow.

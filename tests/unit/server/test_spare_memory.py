@@ -107,6 +107,19 @@ def test_numba_needs_room_and_is_no_reason_for_a_warning(start_server: Any) -> N
     assert not start_server(eight_silos(), "max").kernels, "a plain sum of this size would not repay it"
 
 
+def test_numba_takes_no_memory_that_a_users_strategy_may_need(start_server: Any) -> None:
+    assert not start_server(eight_silos(compression=INT4, strategy={"name": "mine:Strategy"}), 2 * GIB).kernels
+
+
+def test_uploads_leave_room_for_a_trackers_library(start_server: Any) -> None:
+    """A hundred silos could fill any limit with their updates."""
+    silos = [{"name": f"silo-{number}", "dataset": "d"} for number in range(100)]
+    plain, tracked = (
+        start_server(job(silos=silos, **spec), 4 * GIB) for spec in ({}, {"tracking": {"mlflow": "http://localhost"}})
+    )
+    assert plain.transfer_bytes - tracked.transfer_bytes == 256 * MIB
+
+
 def dry_run(job: FederatedJob, layout: Layout, link: float = SLOW_LINK) -> str:
     return "\n".join(estimate(job, ModelSize(layout), link))
 
