@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common import files
+from umbel.common.continuing import EarlierJob
 from umbel.common.silo_rows import SiloRow
 from umbel.job import FederatedJob
 from umbel.provenance.redaction import redact_manifest
@@ -53,13 +54,20 @@ class Origin:
 
 def start_origin(state: Path, job: FederatedJob, uid: str, made_by: str, *, has_rounds: bool) -> Origin:
     """Returns the origin for a process that starts or continues the job. ``has_rounds``: some are committed already."""
-    earlier = read_origin(state)
-    releases = [UNRECORDED_RELEASE] if has_rounds else []
-    if earlier is not None and earlier.uid == uid:
-        releases = earlier.releases
+    releases = _read_releases(state, uid)
+    earlier_job = EarlierJob.from_environment() if job.spec.continue_from else None
+    if not releases and earlier_job is not None:
+        releases = _read_releases(earlier_job.state, earlier_job.uid)
+    if not releases and has_rounds:
+        releases = [UNRECORDED_RELEASE]
     if releases[-1:] != [version("umbel")]:
         releases = [*releases, version("umbel")]
     return Origin(uid, made_by, releases, redact_manifest(job))
+
+
+def _read_releases(state: Path, uid: str) -> list[str]:
+    stored = read_origin(state)
+    return stored.releases if stored is not None and stored.uid == uid else []
 
 
 def write_origin(state: Path, origin: Origin) -> None:

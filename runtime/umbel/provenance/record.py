@@ -87,7 +87,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
 
 
 def narrow_record(record: Record, config: Mapping[str, Any]) -> Record:
-    """Returns a silo's copy, which says nothing of other silos, not even as counts. ``config``: that silo's."""
+    """Returns a silo's copy, which has neither names nor counts of other silos. ``config``: that silo's."""
     narrowed = {name: record[name] for name in _SILO_MAY_KNOW}
     narrowed["metrics"] = {"evaluate": record["metrics"]["evaluate"]}
     narrowed["manifest"] = narrow_to_silo(record["manifest"], config)
@@ -123,6 +123,10 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
         yield f"the history lacks {round - len(committed):,} of the {round:,} rounds"
     if origin.script_resumed:
         yield "a script has resumed from a checkpoint"
+    elif "script" in spec["app"] and origin.outcome != "Complete":
+        yield "only a Complete job says whether a script has resumed from a checkpoint"
+    if "continueFrom" in spec:
+        yield "its first rounds are those of another job, whose settings are not in this record"
     if "pool" in spec and origin.made_by != SIMULATION:
         yield "a pool's rounds take the devices that happen to be there"
         return

@@ -17,7 +17,8 @@ _SECRET_NAME = re.compile(
     r"(?i)(token|passw(or)?d|passphrase|secret|credentials?|authorization|(api|access|secret|private)[-_.]?key)$"
 )
 _URL = re.compile(r"[a-zA-Z][\w+.-]*://\S+")
-_URL_SECRETS = re.compile(r"(?<=://)[^/\s]*@|\?\S*")
+# The user with a password that has a slash, which a port and a path are not; any other user; the query.
+_URL_SECRETS = re.compile(r"(?<=://)[^/\s:@?\[]*:(?!\d+[/?])[^\s@]*/\S*@|(?<=://)[^/\s]*@|\?\S*")
 
 
 def redact_manifest(job: FederatedJob) -> dict[str, Any]:

@@ -9,21 +9,25 @@ from typing import Any
 
 import pytest
 
+from umbel.common import continuing
 from umbel.common.silo_rows import SiloRow
 from umbel.job import parse, resolve
 from umbel.provenance import origin as origins
 from umbel.provenance.record import build_record, narrow_record, parse_history
+from umbel.provenance.redaction import redact_values
 from umbel.rounds.saved_state import RESUMED
 
 DIGEST = "sha256:" + "a" * 64
 NOISE = {"differentialPrivacy": {"unit": "Member", "epsilon": 8, "delta": 1e-5, "clip": 1}}
 
 
-def start(made_by: str = origins.HUB, state: Path = Path("/nowhere"), **sections: Any) -> origins.Origin:
+def start(
+    made_by: str = origins.HUB, state: Path = Path("/nowhere"), *, has_rounds: bool = False, **sections: Any
+) -> origins.Origin:
     spec = {"app": {"client": "client:app"}, "silos": [{"name": name, "dataset": "d"} for name in "abcd"], **sections}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     manifest["metadata"] = {"name": "j", "annotations": {"note": "SECRET-annotation"}}
-    return origins.start_origin(state, resolve(parse(manifest)), "uid", made_by, has_rounds=False)
+    return origins.start_origin(state, resolve(parse(manifest)), "uid", made_by, has_rounds=has_rounds)
 
 
 def attempt(round: int, **changes: Any) -> str:
@@ -54,6 +58,11 @@ def test_the_best_models_record_ends_at_its_round_but_has_all_the_privacy_spent(
         ({}, "damaged", "the history lacks 1 of the 2 rounds"),
         ({"privacy": NOISE}, attempt(2), "differential privacy adds noise"),
         (
+            {"continueFrom": "earlier"},
+            attempt(2),
+            "its first rounds are those of another job, whose settings are not in this record",
+        ),
+        (
             {"rounds": {"mode": "Buffered", "updates": 3}},
             attempt(2),
             "in buffered mode, the order of the updates counts",
@@ -72,6 +81,12 @@ def test_a_test_silo_owes_no_update_and_a_resumed_script_is_no_promise() -> None
     origin = start(silos=silos, results={"bySilo": True})
     assert record(origin)["repeatable"]
     assert not record(origin.with_ending("Complete", RESUMED, ()))["repeatable"]
+
+
+@pytest.mark.parametrize("outcome", ["", "Failed", "Stopped", "Complete"])
+def test_only_a_complete_job_knows_that_no_script_has_resumed(outcome: str) -> None:
+    origin = start(app={"script": "train.py"}).with_ending(outcome, "", ())
+    assert record(origin)["repeatable"] == (outcome == "Complete")
 
 
 @pytest.mark.parametrize(
@@ -105,6 +120,20 @@ def test_secrets_and_the_settings_of_single_silos_are_left_out() -> None:
     assert made["silos"] == [{"name": "a", "rounds": "Some"}]
 
 
+@pytest.mark.parametrize(
+    ("url", "redacted"),
+    [
+        ("s3://key:SE/CR+ET@bucket/x", "s3://bucket/x"),
+        ("postgresql://me:SE@CRET@host:5432/db", "postgresql://host:5432/db"),
+        ("https://me:SECRET@host/model@main", "https://host/model@main"),
+        ("https://host:8443/model@main", "https://host:8443/model@main"),
+        ("https://[::1]:8443/model@main", "https://[::1]:8443/model@main"),
+    ],
+)
+def test_a_url_loses_its_password_whatever_characters_that_has(url: str, redacted: str) -> None:
+    assert redact_values(url) == redacted
+
+
 def test_secrets_among_a_scripts_arguments_are_left_out() -> None:
     origin = start(app={"script": "train.py", "args": ["--token", "SECRET", "--api-key=SECRET", "--lr", "1"]})
     assert origin.manifest["spec"]["app"]["args"] == ["--token", "(omitted)", "--api-key=(omitted)", "--lr", "1"]
@@ -124,6 +153,15 @@ def test_every_release_that_has_run_the_job_is_listed(tmp_path: Path) -> None:
     origins.write_origin(tmp_path, replace(start(), releases=["0.0.1"]))
     origins.write_origin(tmp_path, start(state=tmp_path))
     assert start(state=tmp_path).releases == ["0.0.1", this_release]
+
+
+def test_a_continued_job_lists_the_releases_of_the_earlier_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (this_release,) = start().releases
+    monkeypatch.setenv(continuing.STATE_VARIABLE, str(tmp_path))
+    monkeypatch.setenv(continuing.JOB_VARIABLE, "earlier-uid")
+    assert start(continueFrom="earlier", has_rounds=True).releases == ["0.5.0 or earlier", this_release]
+    origins.write_origin(tmp_path, replace(start(), uid="earlier-uid"))
+    assert start(continueFrom="earlier", has_rounds=True).releases == [this_release]
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", "7", '"uid"', '{"uid": "a"'])
