@@ -229,9 +229,11 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
         yield Condition(reasons.SUSPENDED, "False", "Resumed", "")
     yield _server_ready(stage, server, pod)
     yield _silos_ready(stage, silos, job.spec.pool)
-    found = risks(job)
-    if found:
-        yield Condition(SETTINGS_AT_RISK, "True", "RiskySettings", "\n".join(map(str, found)))
+    # With the fewest silos that a job may have, its quorum is no choice of the author's.
+    has_least_quorum = job.spec.rounds.quorum == job.spec.least_cohort
+    avoidable = [risk for risk in risks(job) if not (has_least_quorum and risk.field == "spec.rounds.quorum")]
+    if avoidable:
+        yield Condition(SETTINGS_AT_RISK, "True", "RiskySettings", "\n".join(map(str, avoidable)))
     output = (server.status or {}).get("output")
     if output:
         written = output["written"]
