@@ -107,11 +107,11 @@ class JobServer:
         self._model = self._served_model(model)
         self._spare = use_spare_memory(job, start.down, beside_silos=options.starting is not None)
         self._uploads = self._new_uploads(model)
+        self._settings = job.spec.settings()  # the operator adds those of silos that join later
         self._records = self._model_records(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
         silos.restore_final(options.state, ended=self._ended_before)
-        self._settings = job.spec.settings()
         self._service = partial(
             FederationService,
             uid=options.uid,
@@ -149,7 +149,7 @@ class JobServer:
         started = origin.start_origin(options.state, self._job, options.uid, made_by, has_rounds=has_rounds)
         started = replace(started, personal_models=getattr(model.strategy, "is_personal", False))
         rows_at = self._publication.silos.rows
-        return ModelRecords(options.state, started, self._job.spec.settings().of, rows_at, self._log)
+        return ModelRecords(options.state, started, self._settings.of, rows_at, self._log)
 
     def _engine_driver(self, model: GlobalModel, best: BestModel, epoch: int) -> EngineDriver:
         job = self._job
