@@ -14,7 +14,14 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from umbel_operator.agent.backends.container import engine
-from umbel_operator.agent.backends.local.directory import STATE, TRIAL_LOCK, TRIALS, StateDirectory, is_locked
+from umbel_operator.agent.backends.local.directory import (
+    STATE,
+    TRIAL_LOCK,
+    TRIALS,
+    StateDirectory,
+    is_locked,
+    make_removable,
+)
 from umbel_operator.agent.trials.trial import Trial
 
 
@@ -54,6 +61,7 @@ def remove_abandoned(state_dir: Path) -> None:
 
 def _remove(folder: Path) -> None:
     engine.remove_container(folder)
+    make_removable(folder)
     with contextlib.suppress(FileNotFoundError):
         shutil.rmtree(folder)
     folder.with_name(folder.name + TRIAL_LOCK).unlink(missing_ok=True)

@@ -205,7 +205,19 @@ def remove_secrets(folder: Path) -> None:
     remove(folder, (f"{TLS}/{name}" for name in (KEY, CERTIFICATE, AUTHORITIES, PRIVACY)))
 
 
+def make_removable(folder: Path) -> None:
+    """Lets the owner write to each folder inside. A job's code leaves read-only ones if it copies a write-protected
+    dataset. No link is followed."""
+    for parent, names, _ in os.walk(folder):
+        for path in (Path(parent, name) for name in names):
+            with contextlib.suppress(OSError):  # the removal reports what matters
+                if not path.is_symlink():
+                    path.chmod(0o700)
+
+
 def remove_scratch(folder: Path) -> None:
+    if not (folder / TMP).is_symlink():
+        make_removable(folder / TMP)
     shutil.rmtree(folder / TMP, ignore_errors=True)
 
 
@@ -216,6 +228,7 @@ def remove(folder: Path, names: Iterable[str]) -> None:
 
 def remove_all(folder: Path) -> None:
     """Removes the owner's file last, so that a removal that was interrupted is continued."""
+    make_removable(folder)
     for path in folder.iterdir():
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
