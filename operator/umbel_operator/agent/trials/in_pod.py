@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import replace
+from datetime import UTC, datetime
 
 from umbel.common import exit_codes, trial_messages
 from umbel.errors import CliError
@@ -20,6 +21,7 @@ from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
 AGENTS = "app.kubernetes.io/name=umbel-agent"
 CONTAINER = "client"
+OUT_OF_REACH = (0, 502, 503, 504)  # statuses of an API server that restarts, or of a link that is down
 
 
 async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
@@ -94,14 +96,23 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
     shown: list[bytes] = []  # the last answer, each line with its time
     told = ""
     while True:
-        pod = await api.get(kube.POD, name, namespace)
-        if pod is None:
-            raise CliError(f"the trial's pod {name} was deleted; try again")
-        status = pod.get("status") or {}
-        states = {each["name"]: each.get("state") for each in status.get("containerStatuses") or ()}
-        state = states.get(CONTAINER) or {}
-        if "running" in state or "terminated" in state:
-            shown = await _show_new_lines(trial, api, namespace, shown)
+        try:
+            pod = await api.get(kube.POD, name, namespace)
+            if pod is None:
+                raise CliError(f"the trial's pod {name} was deleted; try again")
+            status = pod.get("status") or {}
+            states = {each["name"]: each.get("state") for each in status.get("containerStatuses") or ()}
+            state = states.get(CONTAINER) or {}
+            if "running" in state or "terminated" in state:
+                shown = await _show_new_lines(trial, api, namespace, shown)
+        except kube.ApiError as error:
+            if error.status not in OUT_OF_REACH:
+                raise
+            if told != error.reason:
+                trial.tell(f"the trial goes on, but the silo's API server does not answer: {error}")
+                told = error.reason
+            await asyncio.sleep(LOOK_SECONDS)
+            continue
         if "terminated" in state:
             return int(state["terminated"]["exitCode"])
         if status.get("phase") == "Failed":
@@ -116,7 +127,7 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
 
 async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: list[bytes]) -> list[bytes]:
     """Kubernetes answers from the beginning of a second, so some lines come twice."""
-    since = before[-1][:19].decode() + "Z" if before else "2000-01-01T00:00:00Z"
+    since = _second_of(before[-1]) if before else "2000-01-01T00:00:00Z"
     blocks = api.read_log(trial.client.name, CONTAINER, namespace, since_time=since)
     lines = b"".join([block async for block in blocks]).split(b"\n")[:-1]
     known = set(before)
@@ -124,6 +135,12 @@ async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: 
         if line not in known:
             trial.show(line.partition(b" ")[2] + b"\n")
     return lines or before
+
+
+def _second_of(line: bytes) -> str:
+    """Returns it in UTC. The time before a line is in the time zone of the pod's node."""
+    time = datetime.fromisoformat(line.partition(b" ")[0].decode())
+    return time.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def _why_failed(status: Object) -> str:

@@ -1,12 +1,19 @@
-"""The objects of a trial in a cluster."""
+"""The objects of a trial in a cluster, and how its output is followed. The API server is a stand-in."""
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from datetime import datetime
+from typing import Any, cast
+
+import pytest
 from unit.operator.agent.silo import client, site_file
 
 from umbel.common.trial_messages import VARIABLE, TrialRequest
+from umbel_operator import kube
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.federatedclient import CLIENT
+from umbel_operator.agent.trials import in_pod
 from umbel_operator.agent.trials.in_pod import no_connections, trial_pod
 from umbel_operator.agent.trials.trial import Trial
 
@@ -30,3 +37,35 @@ def test_the_pod_has_the_data_but_no_key_no_state_and_no_network() -> None:
     assert CLIENT not in labels
     assert policy.pop("podSelector")["matchLabels"].items() <= labels.items()
     assert policy == {"policyTypes": ["Ingress", "Egress"]}
+
+
+class PodWithLog:
+    """A pod that writes one of three lines before each look, and then ends. ``unanswered``: the look that fails."""
+
+    def __init__(self, zone: str, unanswered: int) -> None:
+        self._lines = [(f"2026-03-01T12:00:0{number}.123456789{zone}", f"round {number}") for number in (1, 2, 3)]
+        self._unanswered = unanswered
+        self._looks = 0
+
+    async def get(self, *_: Any) -> kube.Object:
+        self._looks += 1
+        if self._looks == self._unanswered:
+            raise kube.ApiError(0, "Unreachable", "connection reset")
+        state = {"running": {}} if self._looks < len(self._lines) else {"terminated": {"exitCode": 0}}
+        return {"status": {"containerStatuses": [{"name": "client", "state": state}]}}
+
+    async def read_log(self, *_: Any, since_time: str) -> AsyncIterator[bytes]:
+        for time, text in self._lines[: self._looks]:
+            if datetime.fromisoformat(time) >= datetime.fromisoformat(since_time):
+                yield f"{time} {text}\n".encode()
+
+
+@pytest.mark.parametrize(("zone", "unanswered"), [("Z", 0), ("+02:00", 0), ("-05:00", 0), ("Z", 2)])
+async def test_each_line_is_shown_once_in_any_time_zone_and_after_a_lost_answer(
+    zone: str, unanswered: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(in_pod, "LOOK_SECONDS", 0)
+    shown: list[bytes] = []
+    trial = Trial(client(), site_file(), TrialRequest({}, "hospital-a", train=True), shown.append, print)
+    assert await in_pod._follow(trial, cast(kube.Kube, PodWithLog(zone, unanswered)), "umbel") == 0
+    assert shown == [b"round 1\n", b"round 2\n", b"round 3\n"]
