@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import yaml
 from agent.federation import IMAGE, UMBEL, until
@@ -18,8 +19,12 @@ from journeys import datasets
 from journeys.place import CODE
 from journeys.table import SILOS, Journey
 from needs import linux_only
+from safetensors.numpy import save_file
 
 from umbel.client import own_metrics
+from umbel.common.trial_messages import TrialRequest
+from umbel.runner.trial import plan_alone
+from umbel.simulation.client_store import ClientStore
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.federatedclient import ServerAddress
@@ -28,6 +33,29 @@ pytestmark = [pytest.mark.process, linux_only]
 
 SILO = "south"
 Object = dict[str, Any]
+
+# Each round adds 1 to both tensors, and the loss is their sum.
+BODY_AND_HEAD = {
+    "client": """
+import numpy as np, umbel
+class Counting(umbel.Client):
+    def initial(self, ctx): return {"body": np.zeros(1, np.float32), "head": np.full(1, 100, np.float32)}
+    def num_examples(self, ctx): return 20
+    def fit(self, model, ctx): return umbel.Update({name: array + 1 for name, array in model.items()})
+    def evaluate(self, model, ctx): return umbel.Evaluation(20, {"loss": float(sum(model.values())[0])})
+app = Counting()
+""",
+    "script": """
+import numpy as np
+from umbel import script
+model = {"body": np.zeros(1, np.float32), "head": np.full(1, 100, np.float32)}
+for epoch in script.rounds(range(3), model, examples=20):
+    for array in model.values():
+        array += 1
+    script.exchange()
+    script.report(20, loss=float(sum(model.values())[0]))
+""",
+}
 
 
 class Silo:
@@ -113,6 +141,26 @@ def test_the_whole_training_equals_the_local_baseline(silo: Silo, code: str, tmp
     records = map(json.loads, history.read_text().splitlines())
     assert silo.alone() == {str(record["round"]): record["evaluate"] for record in records}
     assert list(silo.alone()) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("code", ["client", "script"])
+def test_it_starts_from_the_file_in_the_jobs_folder_and_from_its_private_parameters(silo: Silo, code: str) -> None:
+    folder = silo.folder / "code"
+    folder.mkdir()
+    (folder / "counting.py").write_text(BODY_AND_HEAD[code])
+    save_file({"body": np.full(1, 10, np.float32)}, folder / "start.safetensors")
+    silo.site["process"]["appPath"] = [str(folder)]
+    app = {"client": "counting:app"} if code == "client" else {"script": "counting.py"}
+    model = {"localParameters": ["head"], "initial": {"from": "Checkpoint", "uri": "start.safetensors"}}
+    silo.ask("try", silo.write(code, app=app, model=model), "--train", "--yes")
+    assert silo.alone() == {"1": {"loss": 112}, "2": {"loss": 114}, "3": {"loss": 116}}
+
+
+def test_a_large_model_is_not_held_to_the_limit_of_a_simulation(silo: Silo) -> None:
+    plan = plan_alone(TrialRequest(yaml.safe_load(silo.write().read_text()), SILO, True, str(silo.data)), {})
+    model = np.broadcast_to(np.uint8(0), 30 * 10**9)  # takes no memory
+    (state,) = ClientStore(plan, {"model": model}, silo.folder).of([SILO])
+    assert state["model"] is model
 
 
 def test_metrics_gains_a_column(silo: Silo) -> None:

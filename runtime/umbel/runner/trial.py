@@ -27,6 +27,7 @@ from umbel.common.script_command import ScriptCommand
 from umbel.common.trial_messages import TrialRequest
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
+from umbel.job import Model
 from umbel.manifest.read import parse
 from umbel.runner.planning.first_steps import BriefClients
 from umbel.runner.simulated.preparation import prepared
@@ -44,6 +45,7 @@ from umbel.simulation.scripts import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan, prepare
 
 FOLLOW_SECONDS = 0.1
+MAX_STATE_GB = 10**5  # a simulation limits the states of its many clients; a trial has one, and the silo's ceilings
 
 Evaluation = tuple[int, Mapping[str, float]]  # the round, and its metrics
 
@@ -119,20 +121,21 @@ def plan_alone(request: TrialRequest, table: Mapping[str, object]) -> Simulation
     job = parse(request.manifest)
     job = job.model_copy(update={"spec": job.spec.model_copy(update={"suspend": False})})
     silo = next(silo for silo in job.spec.silos if silo.name == request.silo)
-    settings: dict[str, object] = {}
+    settings: dict[str, object] = {"clientState": {"maxGB": MAX_STATE_GB}}
     if request.data is not None:
-        settings = {"data": {silo.dataset: request.data}, "tables": {silo.dataset: table} if table else {}}
+        settings |= {"data": {silo.dataset: request.data}, "tables": {silo.dataset: table} if table else {}}
     plan = prepare(job, {}, settings)
     spec = plan.job.spec
     if silo.role == "Evaluate":
         _say("in the job this silo only evaluates; in the trial it trains as well")
     if spec.privacy.differential_privacy is not None:
         _say("the trial trains without the job's differential privacy, since nothing leaves the silo")
+    folder = job_code.job_folder(spec.app.reference, request.paths)
     evaluates_every = spec.evaluation.every_rounds if request.train else min(1, spec.evaluation.every_rounds)
     alone = {
         "silos": tuple(each.model_copy(update={"role": "Train"}) for each in spec.silos if each.name == silo.name),
         "privacy": spec.privacy.model_copy(update={"min_cohort": 1}),
-        "model": spec.model.model_copy(update={"local_parameters": ()}),  # alone, every tensor stays in the silo
+        "model": _with_initial_file_in(folder, spec.model),
         "evaluation": spec.evaluation.model_copy(update={"every_rounds": evaluates_every}),
     }
     job = plan.job.model_copy(update={"spec": spec.model_copy(update=alone)})
@@ -140,6 +143,14 @@ def plan_alone(request: TrialRequest, table: Mapping[str, object]) -> Simulation
     return replace(
         plan, job=job, population=1, evaluators=1, silos={silo.name: silo.dataset}, names=names, baseline="local"
     )
+
+
+def _with_initial_file_in(folder: Path | None, model: Model) -> Model:
+    """A relative spec.model.initial.uri begins in the job's folder, and a trial has another working directory."""
+    if folder is None or model.initial.uri is None or not os.path.exists(folder / model.initial.uri):
+        return model
+    initial = model.initial.model_copy(update={"uri": str(folder / model.initial.uri)})
+    return model.model_copy(update={"initial": initial})
 
 
 def run_trial(request: TrialRequest) -> list[Evaluation]:
