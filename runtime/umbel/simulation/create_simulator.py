@@ -76,7 +76,7 @@ def create_simulator(
     if plan.baseline == "central":
         return CentralBaseline(plan, clients(job), model, complain)
     if plan.baseline == "local":
-        models = ClientStore(plan, {MODEL: model}, folder)
+        models = ClientStore(plan, {**private, MODEL: model}, folder)
         return LocalBaseline(plan, clients(job), model, complain, models)
     plan = replace(plan, job=with_forces(plan.job))
     server = aggregation_of(plan.job).model(layout, model, simulated=True)
