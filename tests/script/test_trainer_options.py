@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from umbel.script.errors import ScriptError
+from umbel.script.messages import ScriptTask
+from umbel.script.trainers import TrainerRun
 
 from .study import Study
 from .test_trainers import PlayedSilo, alone, assert_equal
@@ -38,6 +40,7 @@ OPTIONS = [
     Option("lightning", "interval-of-one stopping", 10),
     Option("lightning", "limit", 6),
     Option("lightning", "limit ordered", 6, "same rows"),
+    Option("lightning", "limit stream", 6, "same rows", restarts=False),
     Option("lightning", "stream", 6),
     Option("lightning", "mixed", 6),
     Option("lightning", "reload", 6, restarts=False),
@@ -87,3 +90,24 @@ def test_a_round_whose_steps_a_scaler_has_skipped_is_no_mistake(tmp_path: Path) 
     assert (silo.steps[0], silo.steps[-1], silo.remarks) == ((0, 0), (4, 4), {"skipped steps"})
     with pytest.raises(ScriptError, match="FedNova needs; if a GradScaler has skipped them all, lower its init_scale"):
         PlayedSilo(strategy="FedNova", watched=True, needs_steps=True).play(study, "lightning", "scaler")
+
+
+def test_a_round_that_begins_again_sends_only_the_steps_that_it_counts(tmp_path: Path) -> None:
+    """The test makes the calls of a Trainer with auto_find_batch_size, whose GPU is full after the first step."""
+    import torch
+
+    from umbel.script.torch_weights import TorchWeights
+
+    module = torch.nn.ParameterDict({"w": torch.zeros(1)})
+    optimizer = torch.optim.SGD(module.parameters(), 0.5)
+    module["w"].grad = torch.ones(1)
+    silo: Any = PlayedSilo(strategy="FedNova", watched=True, needs_steps=True)
+    silo.task, silo.checkpoints = ScriptTask("initial"), tmp_path
+    run = TrainerRun(silo, tests=False, examples=None, held_out=None, steps=None, keep=[])
+    run.start(TorchWeights(module), 8)
+    for end_attempt in (run.begin_again, run.end_round):
+        run.begin_round(1)
+        optimizer.step()
+        run.step()
+        end_attempt()
+    assert (silo.steps, list(silo.model["w"])) == ([(1, 1)], [-0.5])

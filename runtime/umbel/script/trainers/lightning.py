@@ -85,7 +85,7 @@ def _countable(loaders: Any) -> Any:
 
 def _repeats_first_batches(trainer: Any) -> bool:
     loader = _countable(trainer.train_dataloader)
-    if loader is None or trainer.overfit_batches or trainer.num_training_batches >= (length_of(loader) or 0):
+    if loader is None or trainer.overfit_batches or trainer.num_training_batches >= (length_of(loader) or math.inf):
         return False
     is_stream = isinstance(loader.dataset, torch.utils.data.IterableDataset)
     return is_stream or isinstance(loader.sampler, torch.utils.data.SequentialSampler)

@@ -154,7 +154,13 @@ class TrainerRun(ScriptRun):
                 )
 
     def begin_again(self) -> None:
-        """The trainer has started its loop anew, so the open round begins again, with the weights as they are."""
+        """The trainer has started its loop anew, so the open round begins again, with the weights as they are.
+
+        A strategy that watches the steps counts them and measures distances from the round's top. For such a one, the
+        weights return to the global model.
+        """
+        if self._round and self._round.watched:
+            self._model.load()
         if self._round and self._round.work is Work.DISCARDED and not self.is_capped:
             self.resumed = self._folder / TRAINER
         self._round = None
