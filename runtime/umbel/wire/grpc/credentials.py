@@ -9,10 +9,13 @@ TLS context. Therefore it is set before grpcio is imported.
 from __future__ import annotations
 
 import os
+import sys
 
 os.environ["GRPC_SSL_CIPHER_SUITES"] = "ECDHE-RSA-AES128-GCM-SHA256"
-# Umbel's children only exec. On macOS Python forks for that, and gRPC's fork handlers can abort the child.
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+# Umbel's children only exec. On macOS Python forks for that, and gRPC's fork handlers can abort the child. On Linux the
+# handlers stay: the user's code inherits the variable, and its own gRPC calls would hang in a loader's forked workers.
+if sys.platform == "darwin":
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 import grpc
 
