@@ -109,6 +109,12 @@ def test_a_preflight_starts_its_processes_without_the_fork_handlers_of_grpc(run:
     assert "_posix.cc" not in run.client_log("silo-1")
 
 
+def test_on_linux_the_users_code_keeps_the_fork_handlers_of_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
+    code = "import os, umbel.wire.grpc.credentials; assert 'GRPC_ENABLE_FORK_SUPPORT' not in os.environ"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
 @pytest.mark.usefixtures("as_on_macos")
 def test_shared_memory_can_grow() -> None:
     code = "from umbel.client.usercode.memory import *\n"
