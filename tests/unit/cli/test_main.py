@@ -141,7 +141,7 @@ def test_a_client_over_grpc_starts_without_the_servers_libraries(more: str, need
 def test_the_operators_commands_say_how_to_get_them(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    names = metadata.distribution("umbel-operator").entry_points.names
+    names = metadata.distribution("umbel-operator").entry_points.select(group="umbel.commands").names
     assert "silo" in names
     monkeypatch.setattr(metadata, "entry_points", lambda group: [])
     for name in names:
