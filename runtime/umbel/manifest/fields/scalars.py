@@ -65,7 +65,7 @@ Text = Annotated[str, Field(strict=True)]
 
 def tidy(number: float) -> float:
     """Returns whole floats as integers, so that 60 is written and not 60.0."""
-    return int(number) if number.is_integer() and abs(number) < 2**53 else number
+    return int(number) if float(number).is_integer() and abs(number) < 2**53 else number
 
 
 Real = Annotated[float, Field(strict=True, allow_inf_nan=False), PlainSerializer(tidy, return_type=Any)]

@@ -92,7 +92,7 @@ def test_a_watch_that_is_refused_for_long_is_logged(
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
-    run(work(), kube)
+    run(work(), kube.client)
     assert caplog.records, "every job waits for an hour, and nobody is told"
 
 
