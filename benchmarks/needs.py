@@ -2,9 +2,10 @@
 
     python benchmarks/needs.py [--megabytes N] [--only CASE ...] [--bfloat16] [--json]
 
-Each case is a job of three rounds. A line has, in MiB: the least that the job is said to need, the measured value, and
-the estimated peak. The measured value should lie between the other two, and above two thirds of the last. What a script
-needs without Umbel is subtracted, and its checkpoints are left out.
+Each case is a job of three rounds. A line has, in MiB: the least that the job is said to need, the measured value, the
+estimate without what is taken only on demand, such as further buffers for uploads, and the estimated peak. The measured
+value should lie between the first and the last, and above two thirds of the third. What a script needs without Umbel is
+subtracted, and its checkpoints are left out.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def size_of(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*.safetensors"))
 
 
-def measure(home: Path, case: str, megabytes: int, bfloat16: bool) -> dict[str, tuple[int, int, int]]:
+def measure(home: Path, case: str, megabytes: int, bfloat16: bool) -> dict[str, tuple[int, int, int, int]]:
     work = Work(megabytes, rounds=3, **CASES[case])
     if bfloat16:
         work = replace(work, spec={**work.spec, **app_section(megabytes)})
@@ -71,7 +72,7 @@ def measure(home: Path, case: str, megabytes: int, bfloat16: bool) -> dict[str, 
     }
     if case == "spool":
         del found["server volume"]  # its files have no names
-    return {name: (need.least, measured, need.peak) for name, (need, measured) in found.items()}
+    return {name: (need.least, measured, need.required, need.peak) for name, (need, measured) in found.items()}
 
 
 def main() -> None:

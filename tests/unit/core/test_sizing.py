@@ -211,6 +211,6 @@ def test_whole_parties_need_what_was_estimated(case: str) -> None:
     command = [sys.executable, ROOT / "benchmarks/needs.py", "--only", case, "--megabytes", "60", "--json"]
     found = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
     assert {"server memory", "silo memory", "silo volume"} <= found.keys()
-    for name, (least, measured, peak) in found.items():
+    for name, (least, measured, required, peak) in found.items():
         assert least <= measured <= peak, name
-        assert peak <= (1.5 if "memory" in name else 2) * measured, name
+        assert required <= (1.5 if "memory" in name else 2) * measured, name
