@@ -1,4 +1,4 @@
-# Publishes wheels, images and charts for a tag like v0.5.0. This workflow has never run: actionlint has checked it.
+# Publishes wheels, images and charts for a tag like v0.6.0. This workflow has never run: actionlint has checked it.
 #
 # The repository's settings need an environment named "release" with
 #   the variable REGISTRY, where images and charts go, like registry.example.org/fl
