@@ -380,6 +380,13 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [name, phase]
                   items: *metric
+                initialMetrics:
+                  description: The metrics of the initial model, with spec.evaluation.initial.
+                  type: array
+                  maxItems: 34
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [name, phase]
+                  items: *metric
                 curve:
                   description: The released metrics of some rounds, spread over the whole job.
                   type: array

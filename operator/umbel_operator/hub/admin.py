@@ -29,6 +29,7 @@ READ = (
     "total",
     "editable",
     "history",
+    "initial",
     "curve",
     "metrics",
     "model",

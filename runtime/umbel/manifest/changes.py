@@ -33,6 +33,7 @@ MUTABLE = frozenset(
 _NOISE = "spec.privacy.differentialPrivacy"
 _WEIGHTS = "spec.strategy.weights"
 _PREPARE = "spec.prepare"
+_INITIAL = "spec.evaluation.initial"
 _TEST_SILOS = "spec.silos[].role"
 
 
@@ -114,6 +115,8 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
     if noise is not None:
         settings["spec.rounds.total"] = spec.rounds.total
         settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds
+        if spec.evaluation.initial:
+            settings[_INITIAL] = True
         settings["spec.metrics"] = sorted(
             metric.name for metric in spec.metrics if None not in (metric.min, metric.max)
         )
@@ -126,11 +129,11 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
     Nor do its weights and its test silos.
     """
-    present, stored = (
-        {_WEIGHTS: None, _PREPARE: None, _TEST_SILOS: None, **settings} for settings in (state_settings(job), stored)
-    )
+    unset = dict.fromkeys((_WEIGHTS, _PREPARE, _TEST_SILOS, _INITIAL))
+    present, stored = ({**unset, **settings} for settings in (state_settings(job), stored))
     present.setdefault("spec.data", None)  # a job may add names to a model that had none, but not drop them
-    paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS, _TEST_SILOS))]
+    free = (_NOISE, _INITIAL, _WEIGHTS, _TEST_SILOS) if continued else ()
+    paths = [path for path in present if path in stored and path not in free]
     return [path for path in paths if present[path] != stored[path]]
 
 

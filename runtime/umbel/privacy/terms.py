@@ -277,7 +277,7 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
     total = spec.rounds.total
     every = spec.evaluation.every_rounds
     releases = every and any(metric.min is not None and metric.max is not None for metric in spec.metrics)
-    evaluations = max(1, -(-total // every)) if releases else 0
+    evaluations = max(1, -(-total // every) + bool(spec.evaluation.initial)) if releases else 0
     kind = TightNoiseTerms if given.is_tight else NoiseTerms
     return kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
 

@@ -924,6 +924,20 @@ spec:
               message: 'privacy.secureAggregation is incompatible with spec.silos[].role: Evaluate in
                 every silo, as nothing would be masked; leave it out'
               fieldPath: .privacy.secureAggregation
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.evaluation.initial)
+                && self.evaluation.initial))'
+              message: true is incompatible with spec.analysis or spec.app.program, which has no rounds
+                of training; leave it out
+              fieldPath: .evaluation.initial
+            - rule: '!(self.evaluation.everyRounds == 0 && (has(self.evaluation.initial) && self.evaluation.initial))'
+              message: 'true is incompatible with spec.evaluation.everyRounds: 0, which evaluates no model;
+                leave one of the two out'
+              fieldPath: .evaluation.initial
+            - rule: '!(has(self.privacy.differentialPrivacy) && !self.metrics.exists(m, has(m.min) &&
+                has(m.max)) && (has(self.evaluation.initial) && self.evaluation.initial))'
+              message: true is incompatible with spec.privacy.differentialPrivacy, unless a metric has
+                min and max; give it both, or leave it out
+              fieldPath: .evaluation.initial
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -2887,7 +2901,18 @@ spec:
                     minimum: 1
                     maximum: 604800
                     format: int64
+                  initial:
+                    description: 'Also evaluate the initial model, before round 1. model.keep and stopWhen
+                      ignore the result. A script needs `attach` for it. Default: false.'
+                    type: boolean
                 default: {}
+                x-kubernetes-validations:
+                - rule: 'has(self.initial) ? has(oldSelf.initial) && self.initial == oldSelf.initial :
+                    !has(oldSelf.initial)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .initial
               metrics:
                 description: 'The metrics that may be released: at most 16, besides `loss`, which need
                   not be listed. No other metric is ever released.'
@@ -3986,6 +4011,28 @@ spec:
                       minimum: 0
               metrics:
                 description: The latest released value of each metric.
+                type: array
+                maxItems: 34
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [name, phase]
+                items:
+                  description: Weighted mean of a metric.
+                  type: object
+                  required: [name, phase, value]
+                  properties:
+                    name:
+                      description: Name of the metric.
+                      type: string
+                      maxLength: 63
+                    phase:
+                      description: train or evaluate.
+                      type: string
+                      maxLength: 63
+                    value:
+                      description: Its value.
+                      type: number
+              initialMetrics:
+                description: The metrics of the initial model, with spec.evaluation.initial.
                 type: array
                 maxItems: 34
                 x-kubernetes-list-type: map

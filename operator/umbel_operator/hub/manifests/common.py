@@ -77,6 +77,8 @@ def resolved_manifest(job: FederatedJob) -> str:
         del spec["server"]["transports"]
     if not job.spec.results.by_silo:
         del spec["results"]
+    if not job.spec.evaluation.initial:
+        spec["evaluation"].pop("initial", None)
     if not job.spec.preflight:
         del spec["preflight"]
     if job.spec.rounds.mode == "Synchronous":

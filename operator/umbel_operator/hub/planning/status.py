@@ -55,6 +55,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     before = obj.get("status") or {}
     generation = obj["metadata"]["generation"]
     answer = server.status or {}
+    initial = answer.get("initial") or {}
     rows = silo_table.rows(view)
     conditions = [*_conditions(view, pod, waiting, before), *_blocked(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
@@ -72,6 +73,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     for name, value in (
         ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
+        ("initialMetrics", _metrics({"evaluate": initial.get("evaluate", {})}) or before.get("initialMetrics")),
         ("curve", answer.get("curve") or before.get("curve")),
         ("warnings", _warnings(answer) if answer else before.get("warnings")),
         ("model", view.model),

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from umbel.manifest import strategies
-from umbel.manifest.checks import compatibility, preparation, programs, protection, roles, scripts
+from umbel.manifest.checks import compatibility, initial_evaluation, preparation, programs, protection, roles, scripts
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.job import FederatedJob, Spec
@@ -287,4 +287,5 @@ CHECKS = (
     preparation.refusals,
     scripts.refusals,
     roles.refusals,
+    initial_evaluation.refusals,
 )

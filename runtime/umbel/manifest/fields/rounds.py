@@ -132,6 +132,11 @@ class Evaluation(Part):
         description="Time from the opening of an evaluation to its deadline. Default: rounds.timeoutSeconds, at "
         "least 120; 120 in a pool.",
     )
+    initial: Flag | None = Field(
+        default=None,
+        description="Also evaluate the initial model, before round 1. model.keep and stopWhen ignore the result. A "
+        "script needs `attach` for it. Default: false.",
+    )
 
 
 class Metric(Part):
