@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad")]  # the oldest first
+# The oldest first.
+RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad", "d298d924")]
 
 
 def files(pattern: str) -> pytest.MarkDecorator:

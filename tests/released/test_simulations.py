@@ -40,7 +40,7 @@ def resume_and_compare(file: Path, folder: Path) -> None:
         assert found.keys() == expected.keys()
         for tensor, array in expected.items():
             np.testing.assert_allclose(found[tensor], array, rtol=1e-6, err_msg=tensor)
-    if (history := folder / "expected/history.jsonl").exists():  # the archive of dbb244ad has only the models
+    if (history := folder / "expected/history.jsonl").exists():  # the archives with torch have only the models
         assert counts(run / "server/state/history.jsonl") == counts(history)
     assert not (run / "server/state/simulation").exists()
 
