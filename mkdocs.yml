@@ -77,6 +77,7 @@ nav:
       - upgrading.md
   - Train:
       - train/scripts.md
+      - train/tabular.md
       - train/frameworks.md
       - train/lightning.md
       - train/hugging-face.md
@@ -85,6 +86,7 @@ nav:
       - train/kubernetes.md
       - train/waiting.md
       - train/model.md
+      - train/evaluation.md
       - Go further:
           - train/choosing.md
           - train/slow-silos.md

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -30,6 +31,7 @@ CLIENTS = {
     "Keras": "tests/released/dbb244ad/frameworks/keras.py",
     "NumPy": "examples/frameworks/numpy/client.py",
 }
+EXAMPLES = {"PyTorch": "torch", "scikit-learn": "sklearn", "JAX": "jax", "Keras": "keras", "NumPy": "numpy"}
 PIPELINE = """
 
 from sklearn.pipeline import make_pipeline
@@ -76,12 +78,14 @@ def loads(text: str, name: str, folder: Path) -> None:
 def test_the_plain_framework_takes_the_model(heading: str, tmp_path: Path) -> None:
     client = ROOT / CLIENTS[heading]
     (tmp_path / "client.py").write_text(client.read_text())
+    shutil.copy(ROOT / "examples/frameworks" / EXAMPLES[heading] / "train.py", tmp_path)
     loads(under(heading)[0], LOADING[heading], tmp_path)
 
 
 def test_a_plain_pipeline_takes_the_model(tmp_path: Path) -> None:
     client = (ROOT / "examples/frameworks/sklearn/client.py").read_text()
     (tmp_path / "client.py").write_text(client + PIPELINE)
+    (tmp_path / "train.py").write_text("from client import CLASSES, classifier")
     loads(under("scikit-learn")[0], "model", tmp_path)
 
 
