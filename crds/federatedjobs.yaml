@@ -3706,8 +3706,6 @@ spec:
           status:
             description: Written by the operator; never read from a manifest.
             type: object
-            default:
-              observedGeneration: 0
             x-kubernetes-validations:
             - rule: '!has(oldSelf.completionTime) || (has(self.completionTime) && self.completionTime
                 == oldSelf.completionTime)'

@@ -74,8 +74,7 @@ spec:
             status:
               description: Written by the operator; never read from a manifest.
               type: object
-              # Without it, Helm and Flux take a job to be healthy before the operator has seen it.
-              default: {observedGeneration: 0}
+              # It must have no default: `umbel hub restore` of 0.5 restores a status only into a job that has none.
               x-kubernetes-validations:
               - rule: "!has(oldSelf.completionTime) || (has(self.completionTime) && self.completionTime == oldSelf.completionTime)"
                 message: the job has ended for good; to run it again, delete it and apply it again

@@ -63,10 +63,5 @@ def is_true(conditions: Iterable[Mapping[str, Any]] | None, type_: str) -> bool:
     return find(conditions, type_).get("status") == "True"
 
 
-def has_status(obj: Mapping[str, Any]) -> bool:
-    """Whether somebody has written the object's status. The API server gives a new job one that is only a default."""
-    return obj.get("status") not in (None, {}, {"observedGeneration": 0})
-
-
 def shortened(text: str) -> str:
     return text if len(text) <= MESSAGE_CHARACTERS else text[: MESSAGE_CHARACTERS - 1] + "…"

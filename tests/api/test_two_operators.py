@@ -16,7 +16,7 @@ from umbel_operator.hub import lease
 from umbel_operator.hub.lease import LeaseLost, OperatorLease
 from umbel_operator.kube import CONFIG_MAP, ApiError, Kube
 
-from .hub import Operator, condition, install, manifest, status, until
+from .hub import Operator, condition, install, manifest, until
 
 pytestmark = pytest.mark.api
 
@@ -54,7 +54,6 @@ def test_the_api_server_refuses_to_reopen_a_job(api: Api) -> None:
     install(api, [])
     api.kubectl("create", "--filename=-", input=json.dumps(manifest("ended", SILOS, managedBy="example.org/test")))
     path = f"{UMBEL}/namespaces/default/federatedjobs/ended/status"
-    assert status(api, "ended") == {"observedGeneration": 0}
     assert api.client.status("PATCH", path, {"status": {"completionTime": timestamp(1e9)}}) == 200
     assert api.client.status("PATCH", path, {"status": {"observedGeneration": 1}}) == 200
     for other in (None, timestamp(2e9)):

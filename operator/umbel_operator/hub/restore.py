@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from umbel.errors import CliError
 from umbel_operator import names, silo_access
-from umbel_operator.conditions import find, has_status, seconds
+from umbel_operator.conditions import find, seconds
 from umbel_operator.health import HEARTBEAT
 from umbel_operator.hub.backup import HubBackup
 from umbel_operator.hub.ca import rotation
@@ -91,7 +91,7 @@ async def _job_fault(kube: Kube, job: Object) -> str:
     if await kube.get(NAMESPACE, meta["namespace"]) is None:
         return f"{title}: its namespace is missing; create it, {otherwise}"
     live = await _live(kube, job)
-    if live is not None and (names.job_uid(live) != uid if has_status(live) else live["spec"] != job["spec"]):
+    if live is not None and (names.job_uid(live) != uid if "status" in live else live["spec"] != job["spec"]):
         return f"{title}: the hub has another job of this name; delete that, {otherwise}"
     rounds = (job["status"].get("round") or {}).get("number")
     volume = names.model_volume(meta["name"], uid)
@@ -122,7 +122,7 @@ async def _write(kube: Kube, obj: Object, manager: str, status_manager: str) -> 
     those that change the fields later, because only a field's manager can remove it."""
     body = {name: part for name, part in obj.items() if name != "status"}
     live = await _live(kube, obj) or await kube.apply(body, manager=manager)
-    if obj.get("status") and not has_status(live):
+    if obj.get("status") and "status" not in live:
         meta = {name: obj["metadata"][name] for name in ("name", "namespace") if name in obj["metadata"]}
         head = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "metadata": meta}
         await kube.apply_status({**head, "status": obj["status"]}, manager=status_manager)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from umbel_operator import logs, names
-from umbel_operator.conditions import Condition, find, has_status, merge
+from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.hub import reasons
 from umbel_operator.hub.admin import Unreachable
 from umbel_operator.hub.ca.client_certificates import ClientCertificates
@@ -50,7 +50,7 @@ class JobController:
         self.has_planned = False
         self._context = context
         self._edited = edited
-        self._has_begun = has_status(obj)
+        self._has_begun = "status" in obj
 
     # ---- the job itself
 
