@@ -21,6 +21,7 @@ from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.kube.kubeconfig import AccessError
 
 READ_SECONDS = 30.0
+REFUSED_SECONDS = 3600.0  # between two tries without the right, each of which is a denial in the cluster's audit log
 OVERLAP_SECONDS = 5  # two reads of a log overlap, so that no line falls between them
 LINE_BYTES = 200  # more than a line about lateness has
 
@@ -66,8 +67,11 @@ class PodLogReader:
         self._namespace = namespace
         self._silo = silo
         self._logs: dict[str, _ContainerLog] = {}  # by the container's id
+        self._refused_at: float | None = None
 
     async def read(self, clients: Collection[str]) -> MissedByClient:
+        if self._refused_at is not None and time.monotonic() < self._refused_at + REFUSED_SECONDS:
+            return {}
         missed: MissedByClient = {}
         current_logs = {}
         for pod in await self._api.list(kube.POD, self._namespace, selector=f"{SILO}={self._silo},{CLIENT}"):
@@ -78,12 +82,21 @@ class PodLogReader:
                 try:
                     await self._read_new_lines(pod["metadata"]["name"], log)
                 except kube.ApiError as error:
+                    if error.status == 403:
+                        self._note_refusal()
+                        return {}
                     # One node that does not answer must not hide the clients on the others.
-                    if error.status in (401, 403):
+                    if error.status == 401:
                         raise
                 missed[client] = log.by_task
         self._logs = current_logs
         return missed
+
+    def _note_refusal(self) -> None:
+        """The right is optional: a Role that a site has written for 0.5 lacks it."""
+        if self._refused_at is None:
+            logs.info("the metrics show no missed deadlines; for those, let the agent's Role get pods/log")
+        self._refused_at = time.monotonic()
 
     async def _read_new_lines(self, pod: str, log: _ContainerLog) -> None:
         started = time.monotonic()

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import os
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from umbel.client.lateness import FILE, Lateness
+from umbel_operator import kube, logs
+from umbel_operator.agent import lateness
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import Owner
-from umbel_operator.agent.lateness import FolderReader, LatenessWatch
+from umbel_operator.agent.federatedclient import CLIENT
+from umbel_operator.agent.lateness import FolderReader, LatenessWatch, PodLogReader
 from umbel_operator.agent.metrics import AgentMetrics
 
 NAMES = ("deadlines_missed_in_a_row", "late_task_allowed_seconds", "late_task_needed_seconds")
@@ -56,3 +62,34 @@ async def test_a_pipe_in_place_of_the_file_is_not_waited_for(tmp_path: Path) -> 
     silo = Silo(tmp_path)
     os.mkfifo(silo.make_state("odd") / FILE)
     assert await silo.shown("odd") == [0, 0, 0]
+
+
+class ClusterWithOlderRole:
+    """Stands in for an API server that lets the agent list its pods, but not read their logs."""
+
+    denials = 0
+
+    async def list(self, *_: object, **__: object) -> list[kube.Object]:
+        container = {"name": "client", "containerID": "test://1", "state": {"running": {}}}
+        metadata = {"name": "study-0", "labels": {CLIENT: "study"}}
+        return [{"metadata": metadata, "status": {"containerStatuses": [container]}}]
+
+    def read_log(self, *_: object, **__: object) -> AsyncIterator[bytes]:
+        self.denials += 1
+        raise kube.ApiError(403, "Forbidden", 'cannot get resource "pods/log"')
+
+
+async def test_a_role_without_logs_gives_no_warning_and_is_rarely_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+    notes: list[str] = []
+    monkeypatch.setattr(logs, "info", notes.append)
+    monkeypatch.setattr(logs, "warning", lambda text, **_: pytest.fail(text))
+    cluster = ClusterWithOlderRole()
+    watch = LatenessWatch(PodLogReader(cluster, "silo", "clinic"), AgentMetrics("1"))
+    for _ in range(3):
+        await watch.update(["study"])
+    assert cluster.denials == 1
+    monkeypatch.setattr(lateness, "REFUSED_SECONDS", 0.0)
+    await watch.update(["study"])
+    assert cluster.denials == 2
+    (note,) = notes
+    assert "get pods/log" in note
