@@ -21,6 +21,7 @@ from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timin
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
 from umbel.common.job_code import COMPARES_CODE
+from umbel.common.patience import patience_seconds
 from umbel.sdk.data_names import COLUMNS
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
@@ -198,8 +199,8 @@ class TrainingMember(Member):
         self._note_pooled(finished.committed)
         self._tasks.drop()
         try:
-            # A server that names its timeout waits a tenth of that for a silo to ask for the final model.
-            async with asyncio.timeout(max(self._timing.patience, self._tasks.named_timeout / 10)):
+            # A server that names its timeout waits one patience for a silo to ask for the final model.
+            async with asyncio.timeout(max(self._timing.patience, patience_seconds(self._tasks.named_timeout))):
                 await self._code.idle()
         except TimeoutError:
             log.warning("the client's code did not stop when the job ended; a new process stores the final model")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from umbel.common.patience import patience_seconds
 from umbel.manifest import strategies
 from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.protection import MEMBER
@@ -63,18 +64,11 @@ def least_quorum(spec: Spec) -> int:
     return max(spec.least_cohort, needed, masks[spec.privacy.secure_aggregation])
 
 
-def patience_seconds(spec: Spec, timeout: float | None = None) -> float:
-    """Returns how long an absent silo is waited for. Each wait also has a minimum of its own, for short rounds.
-
-    ``timeout``: the round's, if it was edited. The devices of a pool come and go, and get only those minimums.
-    """
-    return 0.0 if spec.pool else (timeout or spec.rounds.timeout_seconds) / 10
-
-
 def gather_seconds(spec: Spec) -> float:
     """Returns how long a round waits for absent members before it opens."""
     given = spec.rounds.gather_seconds
-    return max(GATHER_SECONDS, patience_seconds(spec)) if given is None else given
+    patience = patience_seconds(spec.rounds.timeout_seconds, is_pool=spec.pool is not None)
+    return max(GATHER_SECONDS, patience) if given is None else given
 
 
 def _evaluation(spec: Spec) -> Evaluation:

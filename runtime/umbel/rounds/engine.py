@@ -132,7 +132,7 @@ class Engine:
 
     @property
     def patience(self) -> float:
-        """See `umbel.manifest.resolve.patience_seconds`."""
+        """See `umbel.common.patience.patience_seconds`."""
         return self._state.terms.patience
 
     def preflight_is_due(self) -> bool:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from umbel.common.patience import patience_seconds
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
-from umbel.manifest.resolve import least_quorum, patience_seconds, usual_updates
+from umbel.manifest.resolve import least_quorum, usual_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import events as ev
 from umbel.rounds.saved_state import SavedState
@@ -79,7 +80,7 @@ class RoundSettings:
         self.timeout = self._value("timeoutSeconds")
         self.grace = min(self._value("graceSeconds"), self.timeout)
         self.evaluation_timeout = self._value("evaluationTimeoutSeconds")
-        self.patience = patience_seconds(self._spec, self.timeout)
+        self.patience = patience_seconds(self.timeout, is_pool=self._spec.pool is not None)
         self.gather_is_set = self._value("gatherSeconds") != ev.UNSET
         self.gather = self._value("gatherSeconds") if self.gather_is_set else max(GATHER_SECONDS, self.patience)
 

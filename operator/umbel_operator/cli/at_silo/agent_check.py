@@ -100,25 +100,15 @@ def check_command(
     known_here = hub is not None or agent.has_run or os.path.exists(FileStore(folder).path)
 
     async def in_cluster(silo: kube.Kube) -> int:
-        here = namespace or silo.access.namespace
-        placed = dataclasses.replace(
-            agent,
-            given_file=hub,
-            cluster=silo,
-            namespace=here,
-            secret=hub_secret,
-            has_run=agent.has_run or bool(hub_secret),
-        )
+        placed = _place_in_cluster(agent, silo, namespace, hub, hub_secret)
         if hub_secret or hub is not None or (known_here and state_dir is not None):
             code = await _check(placed, [placed])
         elif volumes and site_file is not None:  # as before the chart is installed
             code = await _check(placed, [])
         else:
-            installed = await _installed(silo, placed)
-            code = await _check(installed[0], installed)
-            click.echo("connections were tried from this machine; `helm test` tries them from a pod", err=True)
+            code = await _check_installed(silo, placed)
         if forbidden:
-            click.echo(f"NetworkPolicies: {await check.enforcement(silo, here, forbidden)}")
+            click.echo(f"NetworkPolicies: {await check.enforcement(silo, placed.namespace, forbidden)}")
         return code
 
     if volumes or hub_secret or forbidden or namespace or kubeconfig or context:
@@ -127,8 +117,32 @@ def check_command(
                 backend_of(site, backend), {"--namespace": namespace, "--kubeconfig": kubeconfig, "--context": context}
             )
         return with_cluster(kubeconfig, context, in_cluster, as_kubectl=as_kubectl)
-    if known_here:
-        return asyncio.run(_check(agent, [agent]))
+    return asyncio.run(_check(agent, [agent])) if known_here else _check_without_agent(site, folder)
+
+
+def _place_in_cluster(
+    agent: check.CheckedAgent, silo: kube.Kube, namespace: str, hub: Path | None, hub_secret: str
+) -> check.CheckedAgent:
+    return dataclasses.replace(
+        agent,
+        given_file=hub,
+        cluster=silo,
+        namespace=namespace or silo.access.namespace,
+        secret=hub_secret,
+        has_run=agent.has_run or bool(hub_secret),
+    )
+
+
+async def _check_installed(silo: kube.Kube, agent: check.CheckedAgent) -> int:
+    """Checks the agents that the chart has installed. Returns the exit code."""
+    installed = await _installed(silo, agent)
+    code = await _check(installed[0], installed)
+    click.echo("connections were tried from this machine; `helm test` tries them from a pod", err=True)
+    return code
+
+
+def _check_without_agent(site: SiteFile, folder: Path) -> int:
+    """Checks what can be known before an agent has joined or run in ``folder``. Returns the exit code."""
     if click.get_current_context().get_parameter_source("state_dir") is ParameterSource.COMMANDLINE:
         raise CliError(f"--state-dir {folder}: no agent has joined or run there; to check only the file, leave it out")
     if site.container is not None:  # so that the engine and the datasets can be set up before the silo joins

@@ -70,17 +70,7 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
         cancellation_timeout=5.0,
     )
     async def reconcile(body: kopf.Body, stopped: kopf.DaemonStopped, **_: Any) -> None:
-        loop = loops.get_or_make(plain(body), context)
-        running = asyncio.create_task(loop.run(lambda: bool(stopped)))
-        waiting = asyncio.ensure_future(_until(stopped))
-        try:
-            await asyncio.wait([running, waiting], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            loop.wake()  # so that the loop also ends if kopf cancels this task while it waits for the lock
-            async with loop.lock:
-                running.cancel()
-            waiting.cancel()
-            await asyncio.gather(running, waiting, return_exceptions=True)
+        await _run_until_stopped(loops.get_or_make(plain(body), context), stopped)
 
     @kopf.on.delete(*jobs_kind, when=has_finalizer, registry=made, id="remove", backoff=RETRY_SECONDS)
     async def remove(body: kopf.Body, **_: Any) -> None:
@@ -95,6 +85,20 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
         loops.remove(names.job_uid(obj))
 
     return made
+
+
+async def _run_until_stopped(loop: JobLoop, stopped: kopf.DaemonStopped) -> None:
+    """Runs a job's loop. When kopf stops the daemon, a pass that has begun is completed first."""
+    running = asyncio.create_task(loop.run(lambda: bool(stopped)))
+    waiting = asyncio.ensure_future(_until(stopped))
+    try:
+        await asyncio.wait([running, waiting], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        loop.wake()  # so that the loop also ends if kopf cancels this task while it waits for the lock
+        async with loop.lock:
+            running.cancel()
+        waiting.cancel()
+        await asyncio.gather(running, waiting, return_exceptions=True)
 
 
 async def _release(loop: JobLoop) -> None:

@@ -10,9 +10,9 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from umbel.common.patience import patience_seconds
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
-from umbel.manifest.resolve import patience_seconds
 from umbel.rounds.reasons import PREPARING
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, seconds, timestamp
@@ -179,7 +179,7 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         trains=_trains(obj, observed),
         queued=ready < quorum <= ready + queued,
         loading=ready + coming >= quorum,
-        patience=patience_seconds(job.spec),
+        patience=patience_seconds(job.spec.rounds.timeout_seconds, is_pool=job.spec.pool is not None),
     )
 
 

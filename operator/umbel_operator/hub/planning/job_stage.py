@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+from umbel.common.patience import patience_seconds
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
 from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS
@@ -218,7 +219,7 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
         usual = Rounds.model_fields["timeout_seconds"].default
         timeout = (obj["spec"].get("rounds") or {}).get("timeoutSeconds", usual)
         # The server waits one patience for a silo that is offline, also if it is restarted meanwhile.
-        limit = max(limit, timeout / 10 + ANSWER_SECONDS)
+        limit = max(limit, patience_seconds(timeout, is_pool="pool" in obj["spec"]) + ANSWER_SECONDS)
         if now < (observed.server.silent_since or now) + ANSWER_SECONDS:
             limit += FINAL_MODEL_ROUNDS * timeout
     return observed.pod is not None and not has_ended and now <= outcome.at + limit
