@@ -103,6 +103,8 @@ def _joined(state: State, event: ev.Joined) -> None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
     if replaced == event.session:
         return
+    if membership.end_outage(state.now) and not state.terms.gather_is_set:
+        state.gathering_since = state.now  # or a round would open with the first quorum that is back
     attempt = state.attempt_in_training()
     if attempt is not None and event.silo in attempt.training:
         state.send_training(event.silo, attempt)

@@ -134,6 +134,44 @@ def test_a_sampled_round_is_tried_again_with_other_silos_after_one_patience() ->
     assert only(play.wait(PATIENCE), do.OpenRound).attempt == 2
 
 
+@pytest.mark.parametrize("returns", [True, False])
+def test_after_an_outage_of_all_silos_a_sampled_cohort_has_one_patience_to_return(returns: bool) -> None:
+    play = Play(job(10, rounds={"timeoutSeconds": TIMEOUT, "updates": 3, "overSelection": 1}))
+    play.join_all()
+    cohort = last(play.done, do.OpenRound).cohort
+    others = sorted(play.sessions.keys() - cohort.keys())
+    play.leave(*cohort, *others)
+    play.wait(3 * PATIENCE)
+    play.join(*others)
+    play.wait(PATIENCE - 1)
+    assert not of(play.done, do.Abandon)
+    if returns:
+        play.join(*cohort)
+        play.updates(*cohort)
+        assert only(play.done, do.Commit).attempt == 1
+    else:
+        assert only(play.wait(1), do.OpenRound).attempt == 2
+
+
+@pytest.mark.parametrize(("absent_before", "is_awaited"), [(0, True), (PATIENCE, False)])
+def test_an_outage_of_all_silos_drops_none_and_revives_none(play: Play, absent_before: int, is_awaited: bool) -> None:
+    play.leave("s3")
+    play.wait(absent_before)
+    play.leave("s0", "s1", "s2")
+    play.wait(3 * PATIENCE)
+    play.join("s0", "s1", "s2")
+    play.updates("s0", "s1", "s2")
+    assert bool(of(play.done, do.Commit)) != is_awaited
+
+
+def test_after_an_outage_of_all_silos_the_next_attempt_waits_for_more_than_a_quorum(play: Play) -> None:
+    play.leave("s0", "s1", "s2", "s3")
+    play.wait(TIMEOUT)
+    play.wait(3 * PATIENCE)
+    play.join("s0", "s1", "s2")
+    assert len(only(play.join("s3"), do.OpenRound).cohort) == 4
+
+
 def test_members_go_on_with_their_work_only_if_the_round_is_tried_again(play: Play) -> None:
     play.updates("s0", "s1")
     assert {cancel.repeats for cancel in of(play.wait(TIMEOUT), do.SendCancel)} == {True}

@@ -2,7 +2,8 @@
 
 A link that breaks is usually back soon, and the silo trains on meanwhile. So a silo counts as gone only one *patience*
 after its session has ended: a tenth of the round's timeout, and at least `GONE_AFTER`. The patience counts from the
-start of the absence, so a dead silo delays the job once, and not in every round.
+start of the absence, so a dead silo delays the job once, and not in every round. Time in which no silo at all was
+connected is given back when the first one returns, since the others are probably about to follow.
 
 There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
 client has given up, or keeps crashing, gets only the minimum. And one that is connected but still loads its data gets a
@@ -71,6 +72,7 @@ class Membership:
         self._loading: dict[str, LoadingMember] = {}
         self._gave_up: set[str] = set()
         self._restarts: Counter[str] = Counter()
+        self._all_absent_since: float | None = None
 
     # ---- what happens to members
 
@@ -125,8 +127,22 @@ class Membership:
         if self._is_current(silo, session):
             del self.sessions[silo]
             self._absent_since[silo] = now
+            if self.patient and not self.sessions:
+                self._all_absent_since = now
         elif silo in self._loading:
             self._loading[silo].left_at = now
+
+    def end_outage(self, now: float) -> bool:
+        """Called when a silo has joined. Returns whether that ends an outage of all silos.
+
+        Each absent silo then has as much patience left as it had when the outage began, so a dead one has none.
+        """
+        began = self._all_absent_since
+        if began is None:
+            return False
+        self._all_absent_since = None
+        self._absent_since = {silo: now - max(0.0, began - since) for silo, since in self._absent_since.items()}
+        return True
 
     def set_queued(self, silos: frozenset[str], now: float) -> None:
         """Note which silos are queued. Connected silos are not, and one that has left the queue is absent from now."""
