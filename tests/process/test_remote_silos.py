@@ -133,6 +133,12 @@ def test_two_machines_with_masks_and_restarts_give_the_simulations_model(machine
     (own,) = (second.folder / "job/runs").iterdir()
     assert weights(first.folder / "run") == weights(own / "state") == weights(tmp_path / "expected")
     assert "epoch 4:" in second.said
+    (last_round,) = [line for line in second.said.splitlines() if line.startswith("round 4/4")]
+    (at_the_run,) = [line for line in first.said.splitlines() if line.startswith("round 4/4")]
+    assert "loss" in last_round
+    assert set(last_round.split("   ")) <= set(at_the_run.split("   "))
+    assert "UNAVAILABLE" not in second.said
+    assert "UNAVAILABLE" in (own / "client.log").read_text()
     assert "Every silo took part in every round" in (first.folder / "run/report.html").read_text()
 
 

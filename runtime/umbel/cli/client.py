@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import secrets
 import tempfile
@@ -16,6 +15,7 @@ from urllib.parse import urlsplit
 import click
 
 from umbel.cli.addresses import Url
+from umbel.cli.client_console import set_up_logging
 from umbel.cli.client_run import ClientOptions, Connect, run_client
 from umbel.cli.folder_checks import IDENTITY, check_identity, check_state
 from umbel.cli.stopping import until_stopped
@@ -133,6 +133,7 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     help="If your code raises, tell the job's author the exception's type, file and line, but not its message. Has no "
     "effect under differential privacy.",
 )
+@click.option("--log-file", type=click.Path(path_type=Path), hidden=True, help="For `umbel join`: show only progress.")
 def client_command(
     server: str,
     server_name: str,
@@ -157,6 +158,7 @@ def client_command(
     privacy: Path | None,
     allow_old_encoding: bool,
     share_exceptions: bool,
+    log_file: Path | None,
 ) -> int:
     """Take part in a job as one silo.
 
@@ -167,7 +169,7 @@ def client_command(
 
     If Slurm's srun starts several tasks, they are one client and train together.
     """
-    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
+    set_up_logging(log_file)
     if in_pod:
         click.get_current_context().with_resource(kept_log.copied_to(state / kept_log.CLIENT))
     reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]

@@ -62,7 +62,7 @@ def join_command(
     note = partial(click.echo, err=True)
     with locked(silo.path, "umbel join"):
         silo.unpack()
-        silo.check_server(note)
+        silo.check_server()
         click.echo(f"{terms.job}: {terms.silo} of the run at {bundle.address}, in {short(silo.path)}")
         if path:
             click.echo(f"data    {terms.silo}: {path}")

@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import ClassVar
 
+from umbel.client import progress
 from umbel.client.current_session import CurrentLink, Link
 from umbel.client.eligibility.rest import Rest
 from umbel.client.messages import hello
@@ -192,9 +193,12 @@ class Member(ABC):
         """Logs the start of an outage, and then only its 10th, 100th … failure, whose cause may be another by now."""
         self._failed_sessions += 1
         if self._failed_sessions == 1:
-            log.warning("%s; reconnecting", cause)
+            log.warning("%s; reconnecting", cause, extra={progress.DETAIL: True})
+            progress.events.info(progress.OutageBegan())
         elif str(self._failed_sessions).rstrip("0") == "1":
-            log.warning("%s; still reconnecting, after %d attempts", cause, self._failed_sessions)
+            log.warning(
+                "%s; still reconnecting, after %d attempts", cause, self._failed_sessions, extra={progress.DETAIL: True}
+            )
 
     async def _connect_and_talk(self) -> str | None:
         """Runs one session from connecting to its end. Returns the outcome if the job has ended."""

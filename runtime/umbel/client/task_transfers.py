@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
-from umbel.client import explanations, notices
+from umbel.client import explanations, notices, progress
 from umbel.client.aggregation import SiloAggregation
 from umbel.client.current_session import CurrentLink, Link
 from umbel.client.running_task import RunningTask
@@ -135,7 +135,7 @@ class TaskTransfers:
             except TransportError as error:
                 if not error.retry:
                     raise
-                log.warning("round %d: %s; trying again", running.task.round, error)
+                log.warning("round %d: %s; trying again", running.task.round, error, extra={progress.DETAIL: True})
             if self._transferred(running) > before:
                 backoff.reset()
             await asyncio.sleep(backoff.next())

@@ -16,6 +16,7 @@ from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.model_record import store_record
+from umbel.client.progress import RoundProgress
 from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
@@ -59,6 +60,7 @@ class TrainingMember(Member):
         self._code = code
         self._weight = weight
         self._pooled_round = -1  # the last one that was noted
+        self._progress = RoundProgress()
         self._guard = guard
         self._debiting: asyncio.Task[None] | None = None
         self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
@@ -91,6 +93,7 @@ class TrainingMember(Member):
         match message.WhichOneof("kind"):
             case "task":
                 self._note_pooled(message.task.committed)
+                self._progress.note_task(message.task)
                 self._tasks.begin(message.task)
             case "wrap_up":
                 self._tasks.wrap_up(message.wrap_up)
@@ -197,6 +200,7 @@ class TrainingMember(Member):
     async def _finish(self, link: Link, finished: pb.Finished, messages: AsyncIterator[pb.ServerMessage]) -> None:
         """Stores the final model."""
         self._note_pooled(finished.committed)
+        self._progress.note_end(finished)
         self._tasks.drop()
         try:
             # A server that names its timeout waits one patience for a silo to ask for the final model.

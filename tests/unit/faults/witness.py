@@ -17,8 +17,9 @@ from unit.faults import oracle
 from unit.faults.disk import Bytes
 from unit.faults.oracle import Taken
 
+from umbel.common.patience import patience_seconds
 from umbel.job import FederatedJob
-from umbel.manifest.resolve import gather_seconds, patience_seconds
+from umbel.manifest.resolve import gather_seconds
 from umbel.rounds import actions as do
 from umbel.tensors.layout import Layout
 
@@ -149,5 +150,7 @@ class Witness:
         grace = rounds.grace_seconds or 0.0
         bound = gather_seconds(self._job.spec) + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
         if self._job.spec.privacy.secure_aggregation:
-            bound += SUM_STEPS * patience_seconds(self._job.spec)
+            bound += SUM_STEPS * patience_seconds(
+                self._job.spec.rounds.timeout_seconds, is_pool=bool(self._job.spec.pool)
+            )
         self._hold(now - self._since <= bound, "I6", f"no progress for {now - self._since:.0f} s with a quorum there")

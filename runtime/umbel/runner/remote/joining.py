@@ -100,7 +100,7 @@ class RemoteSilo:
         except OSError:
             raise CliError("the bundle's key or certificates are damaged; copy the file again") from None
 
-    def check_server(self, note: Callable[[str], None]) -> None:
+    def check_server(self) -> None:
         """Raises CliError if the run does not answer. A silo that is in the middle of the job waits for it instead."""
         fault = asyncio.run(self._try_server())
         address = self.bundle.address.partition("://")[2]
@@ -116,8 +116,6 @@ class RemoteSilo:
                 f"cannot reach {address}; check that `umbel run` is running there and that no firewall blocks the "
                 f"port, or give another address with --server HOST:PORT ({fault})"
             )
-        if fault:
-            note(f"cannot reach {address}; waiting for the run to be resumed there")
 
     async def _try_server(self) -> str:
         """Returns why the server cannot be reached. It refuses a session without Hello, and notes nothing."""
@@ -145,6 +143,7 @@ class RemoteSilo:
             *("--tls", str(self.path / "tls"), "--state", str(self.path / "state"), "--report", str(self._report)),
             *("--client", terms.client, "--silo", terms.silo, "--dataset", terms.dataset),
             *("--path", str(source), "--ranks", str(ranks), "--share-exceptions"),
+            *("--log-file", str(self.path / "client.log")),
             *(("--algorithm", terms.strategy) if ":" in terms.strategy else ()),
             *(("--privacy", str(self.path / "privacy.json")) if terms.privacy else ()),
             *(("--table", str(self.path / TABLE_FILE)) if terms.table else ()),
