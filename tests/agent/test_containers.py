@@ -226,7 +226,8 @@ def test_from_an_invitation_to_the_comparison(
         rows = [line.split() for line in agent.ask("metrics", "halving").splitlines()]
         assert [(row[2], row[-1]) for row in rows][-3:] == [("0", "2"), ("2", "1"), ("3", "0.5")]
         assert (rows[0][2], rows[0][-1]) == ("loss", "alone")
-        assert "It has no network, not even DNS" in " ".join(agent.ask("show", "halving").split())
+        page = " ".join(agent.ask("show", "halving").split())
+        assert "Its disk space is not limited, and SELinux does not confine it. It has no network, not even DNS" in page
 
 
 def runner_of(agent: Agent) -> int:

@@ -22,8 +22,15 @@ class Regressor(pl.LightningModule):
     def __init__(self):
         super().__init__()
         self.rate = 0.1
+        self.batch_size = 8
         self.backbone = torch.nn.Sequential(torch.nn.Linear(3, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1))
         self.head = torch.nn.Linear(8, 1)
+
+    def train_dataloader(self):
+        return DataLoader(train, self.batch_size, shuffle=True)
+
+    def val_dataloader(self):
+        return DataLoader(held_out, 12)
 
     def training_step(self, batch):
         if self.training:
@@ -62,6 +69,7 @@ callbacks = {
     "own-metric": pl.callbacks.EarlyStopping("val_other"),
     "finetuning": pl.callbacks.BackboneFinetuning(2),
     "rate-finder": pl.callbacks.LearningRateFinder(1e-3, 0.1, 20, early_stop_threshold=None, attr_name="rate"),
+    "batch-finder": pl.callbacks.BatchSizeFinder(max_trials=2),
     "swa": pl.callbacks.StochasticWeightAveraging(0.05, swa_epoch_start=3, annealing_epochs=2),
     "ema": pl.callbacks.WeightAveraging(avg_fn=torch.optim.swa_utils.get_ema_avg_fn(0.9)),
 }
@@ -90,5 +98,6 @@ trainer = pl.Trainer(
 )
 script.attach(trainer, examples=32 if "stream" in features else None)
 loader = DataLoader(Stream(), 8) if "stream" in features else DataLoader(train, 8, shuffle="ordered" not in features)
-trainer.fit(module := Regressor(), loader, DataLoader(held_out, 12))
+loaders = () if "batch-finder" in features else (loader, DataLoader(held_out, 12))  # it needs those of the module
+trainer.fit(module := Regressor(), *loaders)
 np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in module.state_dict().items()})

@@ -197,6 +197,7 @@ def _container_isolation(container: ContainerSettings, app_path: Sequence[str]) 
     files = "The code runs in a container, without root, and sees no other files of the machine than those above."
     if app_path:
         files += f" It also sees {', '.join(app_path)}, whose modules replace the image's."
+    files += " Its disk space is not limited, and SELinux does not confine it."
     if opens_network(container.options):
         network = "The site file gives it a network, so it can connect anywhere: Umbel does not limit that."
     else:

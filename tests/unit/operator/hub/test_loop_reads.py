@@ -57,6 +57,7 @@ class Watched(JobLoop):
         )
         super().__init__({"metadata": meta, "spec": spec, "status": {"conditions": conditions}}, context)
         self.pod, self.slow, self.now, self.reads, self.decisions = pod, slow, 1000.0, 0, 0
+        self.object_reads = 0
         clock = lambda: self.now  # noqa: E731
         for module in (controller, loop):
             monkeypatch.setattr(module, "time", SimpleNamespace(time=clock, monotonic=clock))
@@ -64,6 +65,7 @@ class Watched(JobLoop):
 
     async def _read(self, _: Object, before: Observed, stale: Stale, __: Any, applied: Container[Key]) -> Observed:
         self.reads += 1
+        self.object_reads += stale.objects
         self.now += self.slow
         read = lambda live: trimmed(live, key(live) not in applied)  # noqa: E731
         objects = {key(CONFIG): read(CONFIG)} if stale.objects else before.objects
@@ -138,3 +140,13 @@ async def test_slow_reads_leave_time_for_other_jobs(monkeypatch: pytest.MonkeyPa
     job = Watched(monkeypatch, None, reasons.WAITING_FOR_ENDPOINT, slow=2 * ADDRESS_SECONDS)
     reads, _ = await job.during(18 * ADDRESS_SECONDS)
     assert reads == 6
+
+
+async def test_the_volume_is_read_once_when_no_node_takes_the_pod(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is one of the job's objects, and its deletion may be the cause."""
+    job = Watched(monkeypatch, STARTING)
+    await job.during(POD_SECONDS / 2)
+    job.pod = {**WITHOUT_NODE, "status": {"conditions": [{"type": "PodScheduled", "status": "False"}]}}
+    before = job.object_reads
+    await job.during(4 * POD_SECONDS)
+    assert job.object_reads == before + 1

@@ -23,7 +23,7 @@ REFUSED = "sbatch: error: Batch job submission failed: "
         ),
         (REFUSED + "Invalid account or account/partition combination specified", "account"),
         (REFUSED + "Invalid qos specification", "quality of service"),
-        ("sbatch: error: Invalid generic resource (gres) specification", "GPUs"),
+        ("sbatch: error: Invalid generic resource (gres) specification", "compare slurm.gpuType with `sinfo"),
         (
             "sbatch: error: Memory specification can not be satisfied\n"
             + REFUSED
