@@ -26,6 +26,7 @@ class LoggingSilo(Alone):
         study = Study(folder, [0])
         super().__init__(study, folder / "state", args, "logging_epochs.py")
         self._log = study.data["silo-1"] / "epochs"
+        self.full_gpu = self._log.with_name("gpu-is-full")
         self.checkpoints = folder / "state" / checkpoints.FOLDER
 
     def run_rounds(self, count: int) -> None:
@@ -195,3 +196,14 @@ def test_an_update_is_never_sent_again_for_another_round(new_silo: NewSilo) -> N
     silo.kill_in_next_round()
     silo.train()
     assert silo.epochs() == "0122"
+
+
+def test_a_full_gpu_gets_its_remedy_and_the_last_good_state_stays(new_silo: NewSilo) -> None:
+    silo = new_silo("")
+    silo.run_rounds(2)
+    silo.full_gpu.touch()
+    with pytest.raises(ScriptFailed, match=r"^the GPU is full, so use smaller batches.*CUDA out of memory"):
+        silo.train(commit=False)
+    silo.full_gpu.unlink()
+    silo.run_rounds(2)
+    assert list(silo.model) == undisturbed_model(new_silo, "")

@@ -11,6 +11,7 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
+from umbel.common.failure import add_remedy
 from umbel.errors import described, place_of
 
 FILE = "notices.jsonl"
@@ -85,7 +86,7 @@ def raised(error: BaseException) -> tuple[str, str]:
     (client.py, line 24, in fit)``.
     """
     name = type(error).__name__
-    said = f"the client's code raised {described(error)}"
+    said = add_remedy(f"the client's code raised {described(error)}", error)
     if error.__cause__ is not None:
         said += f", because of {described(error.__cause__)}"
     said = "; ".join((said, *getattr(error, "__notes__", ())))

@@ -38,6 +38,7 @@ KILLED: Final = "was killed by SIGKILL; the machine may be out of memory"
 
 # The frameworks' own types for a full device, by module. A module that was never imported has raised nothing.
 OUT_OF_MEMORY = {"torch.cuda": "OutOfMemoryError", "tensorflow.errors": "ResourceExhaustedError"}
+GPU_FULL = "the GPU is full, so use smaller batches, or a GPU that no other process uses"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +91,11 @@ def describe_end(code: int) -> str:
     if -code == signal.SIGKILL:
         return KILLED
     return f"was killed by {signal.Signals(-code).name if -code in set(signal.Signals) else f'signal {-code}'}"
+
+
+def add_remedy(text: str, error: BaseException) -> str:
+    """Puts the remedy for a full GPU before an exception's text. After torch's long one, a notice would cut it off."""
+    return f"{GPU_FULL}: {text}" if any(map(_is_gpu_full, _with_causes(error))) else text
 
 
 def reason_of(error: BaseException) -> str:
@@ -148,4 +154,8 @@ def _with_causes(error: BaseException) -> Iterator[BaseException]:
 def _is_out_of_memory(error: BaseException) -> bool:
     if isinstance(error, MemoryError) or (isinstance(error, OSError) and error.errno == errno.ENOMEM):
         return True
+    return _is_gpu_full(error)
+
+
+def _is_gpu_full(error: BaseException) -> bool:
     return any(isinstance(error, getattr(sys.modules.get(module), name, ())) for module, name in OUT_OF_MEMORY.items())

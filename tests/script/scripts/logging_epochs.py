@@ -2,7 +2,9 @@
 
 import argparse
 import random
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 
@@ -25,6 +27,10 @@ for epoch, scale in script.rounds(items, model, examples=10, keep=[velocity, sch
     for _ in script.steps(range(2)) if args.steps else range(2):
         velocity[:] = 0.5 * velocity + scale * random.random()
         model["w"] += schedule["rate"] * velocity[:3]
+    if (args.data / "gpu-is-full").exists():
+        full = type("OutOfMemoryError", (RuntimeError,), {})
+        sys.modules["torch.cuda"] = SimpleNamespace(OutOfMemoryError=full)  # stands in for torch with a GPU
+        raise full("CUDA out of memory.")
     if args.no_exchange:
         continue
     script.exchange()

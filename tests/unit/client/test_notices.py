@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -70,3 +72,11 @@ def test_the_place_is_not_in_an_installed_package() -> None:
     with pytest.raises(np.linalg.LinAlgError) as caught:
         np.linalg.inv(np.zeros((2, 2)))
     assert "(test_notices.py, line " in notices.raised(caught.value)[0]
+
+
+def test_the_remedy_for_a_full_gpu_fits_into_a_notice(monkeypatch):
+    """A class stands in for torch's, whose messages have over 500 characters."""
+    full = type("OutOfMemoryError", (RuntimeError,), {})
+    monkeypatch.setitem(sys.modules, "torch.cuda", SimpleNamespace(OutOfMemoryError=full))
+    text, _ = notices.raised(full("CUDA out of memory. " * 30))
+    assert "use smaller batches" in text[:100]

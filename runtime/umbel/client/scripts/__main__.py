@@ -21,7 +21,7 @@ from umbel import script
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
-from umbel.common.failure import CODE, Failure
+from umbel.common.failure import CODE, Failure, add_remedy
 from umbel.common.processes import lifeline
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
@@ -35,7 +35,6 @@ NO_LOOP = (
     "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
     "the script's own process, not in ranks that it starts"
 )
-GPU_FULL = "; use smaller batches, or a GPU that no other process uses; it goes on after its last committed round"
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
@@ -127,8 +126,7 @@ def _failed(error: BaseException, name: str) -> EndedBadly:
         traceback.print_exception(error)
         text = f"{name} raised {' '.join(described(error).split())}"
     place = "" if isinstance(error, SyntaxError) else f" ({place_of(error)})"  # its text has the place
-    remedy = GPU_FULL if type(error).__name__ == "OutOfMemoryError" else ""
-    return EndedBadly(text + place + remedy, False, failure.reason, failure.exception)
+    return EndedBadly(add_remedy(text + place, error), False, failure.reason, failure.exception)
 
 
 if __name__ == "__main__":
