@@ -88,7 +88,7 @@ class Sum:
             case "all_keys":
                 return pb.SumStep(shares=pb.BySilo(of=self.silos[silo].share(step.all_keys.of)))
             case "your_shares":
-                self.silos[silo].open(step.your_shares.of, {})
+                self.silos[silo].receive_shares(step.your_shares.of, {})
             case "survivors":
                 return pb.SumStep(confirm=self.silos[silo].confirm(step.survivors.names))
             case "signatures":
@@ -106,7 +106,7 @@ def silo(count: int, megabytes: int) -> None:
 
     began = time.process_time()
     words = UpdateWords(secure.terms, query, secure.context, "s001", pb.UpdateHeader(), frames)
-    deque(masks.masked(words.blocks(), secure.silos["s001"].take_masks()), maxlen=0)
+    deque(masks.mask_blocks(words.blocks(), secure.silos["s001"].take_masks()), maxlen=0)
     ours = time.process_time() - began + secure.seconds["s001"]
     environment = {**os.environ, "PYTHONPATH": f"{sys.prefix}/flower", "FLWR_TELEMETRY_ENABLED": "0"}
     command = [sys.executable, str(HERE / "flower_masks.py"), str(count), str(megabytes)]
@@ -119,7 +119,7 @@ def unmasking(count: int, megabytes: int) -> None:
     survivors = list(secure.silos)[count // 3 :]
     for name in survivors:
         ones = np.ones(len(total) - 1, np.uint64)
-        total += np.concatenate(list(masks.masked([ones], secure.silos[name].take_masks())))
+        total += np.concatenate(list(masks.mask_blocks([ones], secure.silos[name].take_masks())))
     secure.server.close(survivors, 0.0)
     secure.deliver()
     began = time.process_time()

@@ -22,7 +22,7 @@ from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import answers, census, exact, masks, shamir
 from umbel.secure_aggregation.carries import LongNumbers
-from umbel.secure_aggregation.silo_sum import NONCE, roll_of
+from umbel.secure_aggregation.silo_sum import NONCE, compute_roll
 from umbel.secure_aggregation.update_words import UpdateWords, layout_digest
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
@@ -50,16 +50,16 @@ def _words(context: pb.SumContext, query: Query) -> UpdateWords:
     return UpdateWords(JobTerms.of(resolve(parse(job))), query, context, "b", header, lambda: [update.data])
 
 
-def _masked(words: np.ndarray, used: list[masks.Signed], long: Sequence[LongNumbers] = ()) -> str:
-    return b"".join(it.tobytes() for it in masks.masked([words.copy()], used, long)).hex()
+def _masked(words: np.ndarray, used: list[masks.Mask], long: Sequence[LongNumbers] = ()) -> str:
+    return b"".join(it.tobytes() for it in masks.mask_blocks([words.copy()], used, long)).hex()
 
 
 def _census(own: dict[str, dict[str, bytes]], roll: bytes) -> dict[str, Any]:
     seal = X25519PrivateKey.from_private_bytes(own["b"]["seal key"])
     shared = {peer: seal.exchange(X25519PublicKey.from_public_bytes(_public(own[peer]["seal key"]))) for peer in "ac"}
-    entry = census.entry_of([pb.MetricShape(name="f1", kind="f1:macro", size=16)], ["f1", "loss"])
-    masks.MaskStreams(masks.census_mask("b", peer, it, roll) for peer, it in shared.items()).apply(entry)
-    sealed = AESGCM(masks.derive(shared["a"], "umbel shares 1", roll, "b", "a")).encrypt(
+    entry = census.encode_entry([pb.MetricShape(name="f1", kind="f1:macro", size=16)], ["f1", "loss"])
+    masks.MaskStreams(masks.derive_census_mask("b", peer, it, roll) for peer, it in shared.items()).apply(entry)
+    sealed = AESGCM(masks.derive_key(shared["a"], "umbel shares 1", roll, "b", "a")).encrypt(
         NONCE, bytes(66), entry.tobytes()
     )
     return {"b's masked entry": entry.tobytes().hex(), "66 zeros, sealed by b for a": sealed.hex()}
@@ -73,15 +73,15 @@ def vectors() -> dict[str, Any]:
         silo: pb.SiloKeys(mask_key=_public(it["mask key"]), seal_key=_public(it["seal key"])).SerializeToString()
         for silo, it in own.items()
     }
-    roll = roll_of(begin, {silo: pb.SignedKeys(keys=it) for silo, it in keys.items()})
+    roll = compute_roll(begin, {silo: pb.SignedKeys(keys=it) for silo, it in keys.items()})
     key, seal = (X25519PrivateKey.from_private_bytes(own["b"][name]) for name in ("mask key", "seal key"))
-    used = [masks.own_mask(own["b"]["seed"], roll)]
-    used += [masks.pair_mask("b", key, peer, _public(own[peer]["mask key"]), roll) for peer in "ac"]
+    used = [masks.derive_own_mask(own["b"]["seed"], roll)]
+    used += [masks.derive_pair_mask("b", key, peer, _public(own[peer]["mask key"]), roll) for peer in "ac"]
     shared = seal.exchange(X25519PublicKey.from_public_bytes(_public(own["a"]["seal key"])))
     shares = [(7 + 2**255 * point + 5 * point**2) % shamir.PRIME for point in (1, 2, 3)]
     encoded, update = [it.to_bytes(shamir.SHARE_BYTES, "big") for it in shares], _words(context, query)
     words, (form, answer) = np.concatenate(list(update.blocks())), encode(ANSWER, len(COHORT))
-    limbs = np.array(exact.limbs_of(Fraction(-0.1))).view(np.uint64)
+    limbs = np.array(exact.to_limbs(Fraction(-0.1))).view(np.uint64)
     return {
         "begin": begin.hex(),
         "cohort": COHORT,
@@ -90,19 +90,19 @@ def vectors() -> dict[str, Any]:
         "keys": {silo: it.hex() for silo, it in keys.items()},
         "roll": roll.hex(),
         "shares": [it.hex() for it in encoded],
-        "their secret": shamir.join(shamir.weights_at_zero([1, 2, 3]), encoded).hex(),
-        "66 zeros, sealed by b for a": AESGCM(masks.derive(shared, "umbel shares 1", roll, "b", "a"))
+        "their secret": shamir.reconstruct(shamir.lagrange_coefficients([1, 2, 3]), encoded).hex(),
+        "66 zeros, sealed by b for a": AESGCM(masks.derive_key(shared, "umbel shares 1", roll, "b", "a"))
         .encrypt(NONCE, bytes(66), None)
         .hex(),
         "b's update in float32, after 5 of 8 steps, with default settings; mean is a buffer": UPDATE,
         "b's words": [str(it) for it in words.view(np.int64).tolist()],
         "b's masked vector": _masked(words, used),
-        "-0.1 as an exact number": [str(it) for it in exact.limbs_of(Fraction(-0.1))],
+        "-0.1 as an exact number": [str(it) for it in exact.to_limbs(Fraction(-0.1))],
         "with carries, under the same masks": {
             "b's masked vector": _masked(words, used, update.long_numbers),
-            "-0.1 as a masked exact number": _masked(limbs, used, [exact.run_of(0, 1)]),
+            "-0.1 as a masked exact number": _masked(limbs, used, [exact.describe_run(0, 1)]),
             "an answer": ANSWER,
-            "its masked words": _masked(answer, used, answers.long_numbers(form)),
+            "its masked words": _masked(answer, used, answers.locate_long_numbers(form)),
         },
         "a census of f1 and loss; b has only f1, as f1:macro of 16 classes": _census(own, roll),
     }

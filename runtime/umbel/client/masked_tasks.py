@@ -147,7 +147,7 @@ class MaskedTasks:
         elif self._terms.secure_aggregation == "Everyone":
             running.task.accepts_partial = False
             running.work.stopping = False
-        elif steps := self.silo.steps_before(held):
+        elif steps := self.silo.find_required_steps(held):
             running.repeat(steps[0] if steps[0] != steps[1] else 0)
 
     async def received(self, transfer: Transfer, model: memoryview) -> None:
@@ -157,7 +157,7 @@ class MaskedTasks:
         """Returns the reply with everything of the data masked. ``running.masked`` then yields an update's bytes."""
         try:
             if isinstance(reply, pb.Evaluation):
-                return training.masked_evaluation(self.silo, running.task, reply, transfer.sha256)
+                return training.mask_evaluation(self.silo, running.task, reply, transfer.sha256)
             assert isinstance(reply, pb.UpdateHeader), "a decline needs no masks"
             return await self._masked(running, reply, transfer)
         except UnfitUpdate as unfit:
@@ -172,14 +172,14 @@ class MaskedTasks:
         held = await self.until(
             UPDATES, token_of(running.task), lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks
         )
-        masked, blocks = training.masked_update(
+        masked, blocks = training.mask_update(
             self.silo,
             held,
             running.task,
             header,
             job=transfer.job,
-            model=transfer.sha256,
-            examples=self.declared,
+            model_digest=transfer.sha256,
+            declared_examples=self.declared,
             stopped=running.work.was_stopped,
             frames=partial(transfer.frames, gradients=header.gradients, buffer_values=True),
         )
@@ -195,7 +195,7 @@ class MaskedTasks:
         held = await self.until(ANSWERS, token, lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks)
         if held.sum is not None and (self._answer is None or self._answer[0] != held.id):
             try:
-                self._answer = held.id, answers.masked_answer(self.silo, held, subject, plain)
+                self._answer = held.id, answers.mask_answer(self.silo, held, subject, plain)
             except Objection as objection:
                 self._object(str(objection))
                 held.leave()

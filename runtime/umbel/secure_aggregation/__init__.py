@@ -10,4 +10,16 @@ docs/privacy/secure-aggregation.md has the exceptions.
 Code outside this package does not ask whether a job has secure aggregation. `server_side` has the interface that the
 server and the simulation call, and `umbel.client.aggregation` has that of the silo. Behind them, `rounds` and
 `server_sum` run the protocol at the server, and `silo` and `silo_sum` run it in a silo.
+
+The code uses the terms of docs/reference/secure-aggregation-protocol.md:
+
+    word        a 64-bit integer; whatever is summed is first encoded as a vector of words
+    limb        one word of a long number, which is a number that needs several (see `carries`)
+    context     the server's description of one sum: its kind, round, cohort and threshold
+    subject     the SHA-256 of the model or question that the silos have worked on
+    roll        the SHA-256 of the context and of all silos' public keys, like the transcript hash in TLS
+    own mask    the paper's self mask, which comes from a seed of one silo
+    pair mask   a mask that one silo adds and another subtracts; they derive it from their mask keys
+    seal key    the key with which a silo encrypts shares for its peers
+    survivors   the silos whose vectors are in the sum; the others are dropouts
 """

@@ -20,10 +20,11 @@ CHECKSUM = FormEntry("", INTEGER, ())  # the last entry in the form of a masked 
 
 
 def subject_of(name: str, payload: bytes) -> bytes:
+    """Returns the digest of a question. All silos sign it, so the server cannot ask each of them another one."""
     return hashlib.sha256(framed(name, payload)).digest()
 
 
-def long_numbers(form: Form) -> list[LongNumbers]:
+def locate_long_numbers(form: Form) -> list[LongNumbers]:
     """Returns where an answer has its floats."""
     runs = []
     start = 0
@@ -34,9 +35,9 @@ def long_numbers(form: Form) -> list[LongNumbers]:
     return runs
 
 
-def masked_answer(silo: MaskingSilo, held: OpenSum, subject: bytes, answer: Answer) -> Answer:
-    """Raises Objection."""
-    blocks = silo.mask(held, subject, lambda: iter([answer.words.copy()]), long_numbers(answer.form))
+def mask_answer(silo: MaskingSilo, open_sum: OpenSum, subject: bytes, answer: Answer) -> Answer:
+    """Returns a masked copy of the answer, with the checksum as one more entry. Raises Objection."""
+    blocks = silo.mask(open_sum, subject, lambda: iter([answer.words.copy()]), locate_long_numbers(answer.form))
     return Answer(Form((*answer.form.entries, CHECKSUM)), np.concatenate(list(blocks())))
 
 
@@ -57,17 +58,17 @@ class AnswerSum(ServerSum):
         patience: float,
     ) -> None:
         (epoch, number, attempt) = token
-        cohort = dict.fromkeys(silos, 0)
+        cohort = dict.fromkeys(silos, 0)  # answers are not weighted, so there are no numbers of examples
         context = pb.SumContext(kind=ANSWERS, job_uid=uid, epoch=epoch, round=number, attempt=attempt, subject=subject)
         context.threshold = len(cohort)
         context.carries = True
         context.cohort.update(cohort)
         super().__init__(context, send, now, patience)
 
-    def unmasked(self, tally: CollectedAnswers) -> bool:
-        """Replaces the tally's masked sum. False: it is wrong."""
-        total = tally.total()
-        if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words, long_numbers(total.form)):
+    def unmask_answers(self, answers: CollectedAnswers) -> bool:
+        """Replaces the masked sum in ``answers`` by the plain one. Returns False if a share or an answer was wrong."""
+        total = answers.total()
+        if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words, locate_long_numbers(total.form)):
             return False
-        tally.replace(Answer(Form(total.form.entries[:-1]), total.words[:-1]))
+        answers.replace(Answer(Form(total.form.entries[:-1]), total.words[:-1]))
         return True

@@ -7,6 +7,9 @@ beside the sum of their fractions. That says more than the total does, and often
 So the limbs of a number are masked and summed as one long integer. Every limb but the highest is kept below 2^bits, and
 what exceeds that is carried into the next. The highest limb is a full word, modulo 2^64. A masked number is then
 uniformly random, and the unmasked sum has only one form, whichever terms it came from.
+
+With decimal digits as limbs: 19 + 19 gives the limb sums (2, 18), which show that both values end in 9, while 15 + 23
+gives (3, 8). After carrying, both sums are (3, 8).
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation.fixed_point import Words
 
-AT_ONCE = 16 * 1024  # numbers, so that temporary arrays stay small
+CHUNK_NUMBERS = 16 * 1024  # numbers that are carried at a time, so that temporary arrays stay small
 ALL_BITS = np.uint64(2**64 - 1)
 
 
@@ -55,11 +58,15 @@ class LongNumbers:
         rows = part.reshape(-1, self.limbs).T
         return rows if self.order is LimbOrder.LOWEST_FIRST else rows[::-1]
 
-    def narrow(self, widths: Words, offset: int) -> None:
-        """Sets the bits that these numbers use of each word. ``widths``: for any words from ``offset`` on."""
+    def restrict_bits(self, usable_bits: Words, offset: int) -> None:
+        """Restricts every limb but the highest to its ``bits`` low bits.
+
+        ``usable_bits``: a bit mask for each word of the vector from ``offset`` on. It may begin or end within a number.
+        """
         first = max(self.start, offset)
-        part = widths[first - offset : self.stop - offset]
-        skipped = first - self.start
+        part = usable_bits[first - offset : self.stop - offset]
+        skipped = first - self.start  # the words of this run that lie before ``offset``
+        # Restrict all limbs, and then give the highest ones their full word back.
         part[:] = 2**self.bits - 1
         if self.order is LimbOrder.BY_LIMB:
             part[max(self.count * (self.limbs - 1) - skipped, 0) :] = ALL_BITS
@@ -68,36 +75,41 @@ class LongNumbers:
             part[(highest - skipped) % self.limbs :: self.limbs] = ALL_BITS
 
 
-def _within(runs: Iterable[LongNumbers], offset: int, length: int) -> Iterator[LongNumbers]:
+def _find_overlapping(runs: Iterable[LongNumbers], offset: int, length: int) -> Iterator[LongNumbers]:
     return (run for run in runs if max(run.start, offset) < min(run.stop, offset + length))
 
 
-def widths_of(runs: Sequence[LongNumbers], offset: int, length: int) -> Words | None:
-    """Returns the bits that a mask may use in each of these words; None if it may use all."""
-    found = list(_within(runs, offset, length))
-    if not found:
+def find_usable_bits(runs: Sequence[LongNumbers], offset: int, length: int) -> Words | None:
+    """Returns the bits that a mask may use in each of ``length`` words from ``offset`` on; None if it may use all."""
+    overlapping = list(_find_overlapping(runs, offset, length))
+    if not overlapping:
         return None
-    widths = np.full(length, ALL_BITS)
-    for run in found:
-        run.narrow(widths, offset)
-    return widths
+    usable_bits = np.full(length, ALL_BITS)
+    for run in overlapping:
+        run.restrict_bits(usable_bits, offset)
+    return usable_bits
 
 
 def carry(block: Words, runs: Sequence[LongNumbers], offset: int = 0) -> None:
-    """Gives each long number its one form, in place. Its limbs may be any signed words below 2^62 in magnitude."""
-    for run in _within(runs, offset, len(block)):
+    """Propagates the carries in place, so that every limb but the highest is in [0, 2^bits).
+
+    Beforehand, the limbs may be any signed words below 2^62 in magnitude. ``offset``: where the block is in the vector.
+    """
+    for run in _find_overlapping(runs, offset, len(block)):
         rows = run.limbs_in(block, offset)
-        for first in range(0, rows.shape[1], AT_ONCE):
-            limbs = rows[:, first : first + AT_ONCE]
-            for place in range(run.limbs - 1):
-                limbs[place + 1] += limbs[place] >> run.bits
-                limbs[place] &= 2**run.bits - 1
+        for first in range(0, rows.shape[1], CHUNK_NUMBERS):
+            limbs = rows[:, first : first + CHUNK_NUMBERS]
+            for index in range(run.limbs - 1):
+                # The shift keeps the sign, so a negative limb borrows from the next one.
+                limbs[index + 1] += limbs[index] >> run.bits
+                limbs[index] &= 2**run.bits - 1
 
 
 def checksum(block: Words, runs: Sequence[LongNumbers], offset: int = 0) -> int:
     """Returns the sum of the block's numbers modulo 2^64. Carrying does not change it."""
     total = int(block.sum())
-    for run in _within(runs, offset, len(block)):
-        for place, limb_sum in enumerate(run.limbs_in(block, offset).sum(axis=1).tolist()):
-            total += (limb_sum << run.bits * place) - limb_sum
+    # So far each limb counts once. It has to count 2^(bits × index) times.
+    for run in _find_overlapping(runs, offset, len(block)):
+        for index, limb_sum in enumerate(run.limbs_in(block, offset).sum(axis=1).tolist()):
+            total += (limb_sum << (run.bits * index)) - limb_sum
     return total % 2**64

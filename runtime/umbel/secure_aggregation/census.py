@@ -4,12 +4,18 @@ The layout of that sum depends on these facts, and they depend on the rows: a si
 for such patients. So they are summed under masks too. Every silo adds up the masked entries itself, which keeps the
 server from claiming that enough silos have a metric when only one has it.
 
-For each metric an entry has these words, all zero if the silo lacks the metric:
+A metric's kind is one of `umbel.sdk.pooled`, such as "f1:macro", or "" for a plain mean. Its size bounds the classes of
+its confusion matrix, or the keys of its histogram of scores. For each metric an entry has these words, all zero if the
+silo lacks the metric:
 
     1                  the sum is the number of silos
     the kind's text    in pieces of 7 bytes, so that their sums do not overflow
     the kind's hash    the sum shows whether all silos have the same kind
     the size           a random word for each doubling of the smallest size, so the sum shows only the largest
+
+Say that three silos have "f1:macro" with the sizes 16, 32 and 64. Their words for the size begin with (0, 0, 0),
+(r, 0, 0) and (s, t, 0). Two words of the sum are not zero, so the largest size is 16 × 2². Since r, s and t are random,
+the sum does not show how many silos have which size.
 """
 
 from __future__ import annotations
@@ -26,102 +32,123 @@ from umbel.aggregation.release import Reducer
 from umbel.sdk import pooled
 from umbel.wire import umbel_pb2 as pb
 
-# Sizes are powers of two, so that they tell little.
-FEWEST_CLASSES = 16
-FEWEST_KEYS = 2**15
-MOST_KEYS = 2**17
-PIECES = 5
+# Sizes are rounded up to powers of two, so that they tell little about a silo's rows.
+MIN_CLASSES = 16
+MIN_KEYS = 2**15
+MAX_KEYS = 2**17
+KIND_PIECES = 5
 PIECE_BYTES = 7
-DOUBLINGS = 6  # from FEWEST_CLASSES to pooled.CLASSES
-WORDS = 1 + PIECES + 1 + DOUBLINGS  # for one metric
+DOUBLINGS = 6  # from MIN_CLASSES to pooled.CLASSES
+WORDS_PER_METRIC = 1 + KIND_PIECES + 1 + DOUBLINGS
 
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """What the silos have of one metric. ``kind``: None if they differ in it. ``size``: the largest."""
+    """The census of one metric: how many ``silos`` have it, its ``kind`` (None if they differ), and its largest
+    ``size``."""
 
     silos: int
     kind: str | None
     size: int = 0
 
 
-def shapes_of(own: Reducer) -> list[pb.MetricShape]:
-    """``own``: has the metrics of this silo alone."""
-    found = ((name, kind, total.cells) for name, total in sorted(own.sums.items()) for kind in total.kinds)
-    return [pb.MetricShape(name=name, kind=kind, size=_size(kind, cells)) for name, kind, cells in found]
+def describe_metrics(metrics: Reducer) -> list[pb.MetricShape]:
+    """Returns the name, kind and size of each metric that has a value. ``metrics``: those of this silo alone."""
+    shapes = []
+    for name, total in sorted(metrics.sums.items()):
+        for kind in total.kinds:
+            shapes.append(pb.MetricShape(name=name, kind=kind, size=_compute_size(kind, total.cells)))
+    return shapes
 
 
-def _smallest(kind: str) -> int:
+def _min_size(kind: str) -> int:
     if kind in pooled.CURVES:
-        return FEWEST_KEYS
-    return FEWEST_CLASSES if pooled.BY_CLASS.fullmatch(kind) else pooled.classes_of(kind) * pooled.PROBABILITY_KEYS
-
-
-def _size(kind: str, cells: Mapping[int, int]) -> int:
-    if kind in pooled.CURVES:
-        return max(FEWEST_KEYS, 1 << max(map(abs, cells)).bit_length())
+        return MIN_KEYS
     if pooled.BY_CLASS.fullmatch(kind):
-        return max(FEWEST_CLASSES, 1 << max(max(divmod(key, pooled.CLASSES)) for key in cells).bit_length())
-    return _smallest(kind)
+        return MIN_CLASSES
+    # One-vs-rest curves have a fixed size. Means and errors have no classes, and so the size 0.
+    return pooled.classes_of(kind) * pooled.PROBABILITY_KEYS
 
 
-def _is_valid(kind: str, size: int) -> bool:
-    if pooled.classes_of(kind):
-        return size == _smallest(kind)
+def _compute_size(kind: str, cells: Mapping[int, int]) -> int:
+    """Returns the first of the allowed sizes that has room for these cells."""
     if kind in pooled.CURVES:
-        return 0 < size <= MOST_KEYS
+        largest_key = max(map(abs, cells))
+        return max(MIN_KEYS, 1 << largest_key.bit_length())
+    if pooled.BY_CLASS.fullmatch(kind):
+        # A key is label × CLASSES + prediction.
+        largest_class = max(max(divmod(key, pooled.CLASSES)) for key in cells)
+        return max(MIN_CLASSES, 1 << largest_class.bit_length())
+    return _min_size(kind)
+
+
+def _is_valid_shape(kind: str, size: int) -> bool:
+    if pooled.classes_of(kind):
+        return size == _min_size(kind)
+    if kind in pooled.CURVES:
+        return 0 < size <= MAX_KEYS
     if pooled.BY_CLASS.fullmatch(kind):
         return 0 < size <= pooled.CLASSES
     return kind in ("", *pooled.FOUR_NUMBERS) and not size
 
 
-def _words_of(kind: str) -> list[int]:
+def _encode_kind(kind: str) -> list[int]:
+    """Returns the words before those of the size: 1, the kind's text, and its hash."""
     text = kind.encode()
-    pieces = [text[PIECE_BYTES * place :][:PIECE_BYTES] for place in range(PIECES)]
-    return [1, *(int.from_bytes(part, "little") for part in (*pieces, hashlib.sha256(text).digest()[:8]))]
+    pieces = [text[PIECE_BYTES * index :][:PIECE_BYTES] for index in range(KIND_PIECES)]
+    pieces.append(hashlib.sha256(text).digest()[:8])
+    return [1, *(int.from_bytes(piece, "little") for piece in pieces)]
 
 
-def entry_of(shapes: Iterable[pb.MetricShape], names: Sequence[str]) -> Words:
+def _encode_size(shape: pb.MetricShape) -> list[int]:
+    bounds = [_min_size(shape.kind) << doublings for doublings in range(DOUBLINGS)]
+    return [secrets.randbits(64) * (shape.size > bound) for bound in bounds]
+
+
+def encode_entry(shapes: Iterable[pb.MetricShape], names: Sequence[str]) -> Words:
     """Returns a silo's entry, without masks. ``names``: the job's metrics."""
-    rows = {name: [0] * WORDS for name in sorted(names)}
+    rows = {name: [0] * WORDS_PER_METRIC for name in sorted(names)}
     for shape in shapes:
-        doubled = (shape.size > _smallest(shape.kind) << times for times in range(DOUBLINGS))
-        rows[shape.name] = [*_words_of(shape.kind), *(secrets.randbits(64) * it for it in doubled)]
+        rows[shape.name] = _encode_kind(shape.kind) + _encode_size(shape)
     return np.array(list(rows.values()), np.uint64).ravel()
 
 
 def entry_bytes(names: Collection[str]) -> int:
-    return 8 * WORDS * len(names)
+    return 8 * WORDS_PER_METRIC * len(names)
 
 
-def count(entries: Collection[bytes], names: Sequence[str]) -> dict[str, Tally]:
-    """Adds the masked entries of all silos. Returns the metrics that any of them has."""
+def tally_entries(entries: Collection[bytes], names: Sequence[str]) -> dict[str, Tally]:
+    """Adds the masked entries of all silos, so that the masks cancel. Returns the metrics that any of them has."""
     total = np.sum([np.frombuffer(entry, np.uint64) for entry in entries], axis=0, dtype=np.uint64)
-    rows = zip(sorted(names), total.reshape(len(names), WORDS).tolist(), strict=True)
-    return {name: _tally(row, len(entries)) for name, row in rows if any(row)}
+    rows = zip(sorted(names), total.reshape(len(names), WORDS_PER_METRIC).tolist(), strict=True)
+    return {name: _decode_tally(row, len(entries)) for name, row in rows if any(row)}
 
 
-def _tally(row: list[int], most: int) -> Tally:
+def _decode_tally(row: list[int], max_silos: int) -> Tally:
+    """Reads the summed words of one metric."""
     silos = row[0]
-    if not 0 < silos <= most:
+    if not 0 < silos <= max_silos:
         return Tally(0, None)
-    text = b"".join((piece // silos).to_bytes(8, "little")[:PIECE_BYTES] for piece in row[1 : 1 + PIECES])
+    # If all have the same kind, each word of the text is ``silos`` times that of one silo.
+    text = b"".join((piece // silos).to_bytes(8, "little")[:PIECE_BYTES] for piece in row[1 : 1 + KIND_PIECES])
     kind = text.rstrip(b"\0").decode("ascii", "replace")
-    size = _smallest(kind) << sum(map(bool, row[-DOUBLINGS:]))
-    agreed = row[:-DOUBLINGS] == [silos * word % 2**64 for word in _words_of(kind)]
-    return Tally(silos, kind, size) if agreed and _is_valid(kind, size) else Tally(silos, None)
+    doublings = sum(word != 0 for word in row[-DOUBLINGS:])
+    size = _min_size(kind) << doublings
+    # The texts "f1:0" and "f1:2" add up to twice "f1:1", but their hashes do not.
+    all_agree = row[:-DOUBLINGS] == [silos * word % 2**64 for word in _encode_kind(kind)]
+    return Tally(silos, kind, size) if all_agree and _is_valid_shape(kind, size) else Tally(silos, None)
 
 
-def listed(keys: Mapping[str, pb.SiloKeys]) -> dict[str, Tally]:
-    """Returns the same facts for a sum without a census, in which each silo lists its metrics with its keys."""
-    by_name: dict[str, dict[str, pb.MetricShape]] = {}
-    for silo, of in keys.items():
-        for shape in of.metrics:
-            if _is_valid(shape.kind, shape.size):
-                by_name.setdefault(shape.name, {})[silo] = shape
-    found = {}
-    for name, shapes in by_name.items():
+def tally_unmasked_lists(keys: Mapping[str, pb.SiloKeys]) -> dict[str, Tally]:
+    """Like `tally_entries`, for a sum without a census, in which each silo lists its metrics with its keys."""
+    shapes_by_metric: dict[str, dict[str, pb.MetricShape]] = {}
+    for silo, silo_keys in keys.items():
+        for shape in silo_keys.metrics:
+            if _is_valid_shape(shape.kind, shape.size):
+                shapes_by_metric.setdefault(shape.name, {})[silo] = shape
+    tallies = {}
+    for name, shapes in shapes_by_metric.items():
         kinds = {shape.kind for shape in shapes.values()}
         size = max(shape.size for shape in shapes.values())
-        found[name] = Tally(len(shapes), kinds.pop() if len(kinds) == 1 else None, size)
-    return found
+        tallies[name] = Tally(len(shapes), kinds.pop() if len(kinds) == 1 else None, size)
+    return tallies

@@ -1,4 +1,7 @@
-"""Any float64, times a count, as words whose sums are exact: 42 limbs of 52 bits with the unit 2^-1074."""
+"""Exact numbers: a fixed-point format that holds any float64 times a count, so that their sums need no rounding.
+
+A number is an integer multiple of 2^-1074, the smallest positive float64. That integer is cut into 42 limbs of 52 bits.
+"""
 
 from __future__ import annotations
 
@@ -8,20 +11,21 @@ from fractions import Fraction
 from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
 
 LIMBS = 42
-BITS = 52
-UNIT = 1074
+LIMB_BITS = 52
+FRACTION_BITS = 1074
 
 
-def limbs_of(number: Fraction) -> list[int]:
+def to_limbs(number: Fraction) -> list[int]:
     """The least significant limb comes first. Only the last one has a sign."""
-    whole = (number.numerator << UNIT) // number.denominator
-    return [*((whole >> BITS * place) % 2**BITS for place in range(LIMBS - 1)), whole >> BITS * (LIMBS - 1)]
+    integer = (number.numerator << FRACTION_BITS) // number.denominator
+    lower_limbs = [(integer >> (LIMB_BITS * index)) % 2**LIMB_BITS for index in range(LIMBS - 1)]
+    return [*lower_limbs, integer >> (LIMB_BITS * (LIMBS - 1))]
 
 
-def run_of(start: int, count: int) -> LongNumbers:
+def from_limbs(limbs: Sequence[int]) -> Fraction:
+    return Fraction(sum(limb << (LIMB_BITS * index) for index, limb in enumerate(limbs)), 2**FRACTION_BITS)
+
+
+def describe_run(start: int, count: int) -> LongNumbers:
     """Describes ``count`` exact numbers from the word ``start`` on."""
-    return LongNumbers(start, count, LIMBS, BITS, LimbOrder.LOWEST_FIRST)
-
-
-def number_of(limbs: Sequence[int]) -> Fraction:
-    return Fraction(sum(limb << BITS * place for place, limb in enumerate(limbs)), 2**UNIT)
+    return LongNumbers(start, count, LIMBS, LIMB_BITS, LimbOrder.LOWEST_FIRST)

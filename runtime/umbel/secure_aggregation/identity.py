@@ -1,4 +1,4 @@
-"""Signs with the key of a silo's certificate, and decides whose keys are those of its peers."""
+"""Signs with the key of a silo's certificate, and authenticates the silo's peers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ECDSA = ec.ECDSA(hashes.SHA256())
 
 
 class Objection(UmbelError):
-    """The silo takes no further part in a sum. The text says why, and stays in the silo."""
+    """The silo refuses to go on with a sum. The message says why, and stays in the silo."""
 
 
 def verify(key: Any, signature: bytes, statement: bytes) -> bool:
@@ -36,7 +36,8 @@ def verify(key: Any, signature: bytes, statement: bytes) -> bool:
 class Identity:
     """A silo's signing key, with what it needs to verify the signatures of its peers.
 
-    ``trusted_cas``: the CAs that this silo trusts. ``now``: the time at which certificates have to be valid.
+    ``approved``: the terms and the pinned peers that the silo's administrator has approved. ``now``: the time at which
+    certificates have to be valid.
     """
 
     approved: PrivacyFile
@@ -49,49 +50,54 @@ class Identity:
     def of(cls, approved: PrivacyFile, key: bytes, certificate: bytes, bundle: bytes, now: float) -> Identity:
         """Takes the contents of the PEM files. Raises Objection."""
         try:
-            private = serialization.load_pem_private_key(key, None)
-            own = x509.load_pem_x509_certificate(certificate)
+            private_key = serialization.load_pem_private_key(key, None)
+            leaf = x509.load_pem_x509_certificate(certificate)
             trusted_cas = x509.load_pem_x509_certificates(bundle)
         except ValueError as error:
             raise Objection(f"this silo's key or certificate cannot be read ({error})") from None
-        if not isinstance(private, ec.EllipticCurvePrivateKey) or private.public_key() != own.public_key():
+        if not isinstance(private_key, ec.EllipticCurvePrivateKey) or private_key.public_key() != leaf.public_key():
             raise Objection("this silo's key is not the ECDSA key of its certificate")
-        return cls(approved, private, own, trusted_cas, datetime.datetime.fromtimestamp(now, datetime.UTC))
+        return cls(approved, private_key, leaf, trusted_cas, datetime.datetime.fromtimestamp(now, datetime.UTC))
 
     def sign(self, statement: bytes) -> bytes:
         return self.key.sign(statement, ECDSA)
 
-    def signed(self, keys: bytes, statement: bytes) -> pb.SignedKeys:
+    def sign_keys(self, keys: bytes, statement: bytes) -> pb.SignedKeys:
+        """Returns the keys with a signature on ``statement``, and with what peers need to authenticate this silo."""
         der = self.certificate.public_bytes(serialization.Encoding.DER)
         return pb.SignedKeys(
             keys=keys, signature=self.sign(statement), certificate=der, endorsement=self.approved.endorsement
         )
 
-    def key_of(self, peer: str, shown: pb.SignedKeys, job_uid: str) -> Any:
+    def authenticate_peer(self, peer: str, signed_keys: pb.SignedKeys, job_uid: str) -> Any:
         """Returns the key with which a peer signs. Raises Objection if nobody whom this silo trusts vouches for it."""
         try:
-            certificate = x509.load_der_x509_certificate(shown.certificate)
+            certificate = x509.load_der_x509_certificate(signed_keys.certificate)
             key = certificate.public_key()
         except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
             raise Objection(f"the certificate of {peer} cannot be read") from None
         pins = self.approved.peers
         digest = self.approved.terms.digest
+        # The hub's CA could certify an invented silo. With pins, only the peer's own agent can vouch for its key.
         if pins is None:
             if not self._is_certified(certificate, peer):
                 raise Objection(f"the certificate of {peer} is not a valid one from the hub's CA")
-        elif peer not in pins or endorsement.endorser(shown.endorsement, job_uid, digest, peer, key) != pins[peer]:
+        elif (
+            peer not in pins or endorsement.endorser(signed_keys.endorsement, job_uid, digest, peer, key) != pins[peer]
+        ):
             remedy = "compare the fingerprints and the approved terms with its administrator"
             raise Objection(f"the pinned agent of {peer} has not endorsed its key for this job; {remedy}")
         return key
 
     def _is_certified(self, certificate: x509.Certificate, peer: str) -> bool:
-        own = _uris(self.certificate)
-        named = bool(own) and _uris(certificate) == [f"{own[0].rpartition('/')[0]}/{peer}"]
-        valid = certificate.not_valid_before_utc <= self.now <= certificate.not_valid_after_utc
-        return named and valid and any(pki.issued_by(certificate, authority) for authority in self.trusted_cas)
+        # A silo's URI ends with its name, and is otherwise the same in the whole federation.
+        own_uris = _read_uris(self.certificate)
+        names_peer = bool(own_uris) and _read_uris(certificate) == [f"{own_uris[0].rpartition('/')[0]}/{peer}"]
+        is_current = certificate.not_valid_before_utc <= self.now <= certificate.not_valid_after_utc
+        return names_peer and is_current and any(pki.issued_by(certificate, ca) for ca in self.trusted_cas)
 
 
-def _uris(certificate: x509.Certificate) -> list[str]:
+def _read_uris(certificate: x509.Certificate) -> list[str]:
     try:
         return pki.names_in(certificate.public_bytes(serialization.Encoding.PEM), x509.UniformResourceIdentifier)
     except (ValueError, x509.DuplicateExtension):

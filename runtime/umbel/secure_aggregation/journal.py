@@ -18,8 +18,9 @@ from umbel.wire import umbel_pb2 as pb
 class JournalEntry:
     """The record of one sum that the silo has helped to unmask.
 
-    ``survivors``: the silos in the sum, with their numbers of examples. ``numbers``: what the strategy weights updates
-    by. ``steps``: how many this silo has done, and how many it had planned.
+    ``survivors``: the silos in the sum, with their numbers of examples. ``numbers``: the other inputs of the strategy's
+    weights, which are the mean planned steps and the strategy's state. ``steps``: how many this silo has done, and how
+    many it had planned. The names of these fields are in the journal's file.
     """
 
     round: int
@@ -32,13 +33,16 @@ class JournalEntry:
         numbers = [context.planned_steps, *(context.state[name] for name in sorted(context.state))]
         return cls(context.round, {silo: context.cohort[silo] for silo in survivors}, numbers, steps)
 
-    def fits(self, context: pb.SumContext) -> bool:
+    def has_same_weights(self, context: pb.SumContext) -> bool:
         """Whether the survivors that are in the cohort have the same weights."""
         return all(context.cohort.get(silo, examples) == examples for silo, examples in self.survivors.items())
 
     def allows(self, other: JournalEntry) -> bool:
-        """A later round may have the same model, if an update has changed nothing. It trains on other batches."""
-        return self == other if self.round == other.round else self.survivors.keys() == other.survivors.keys()
+        """Whether another sum over the same model may be unmasked after this one."""
+        if self.round == other.round:
+            return self == other
+        # A later round has the same model if an update has changed nothing. It trains on other batches.
+        return self.survivors.keys() == other.survivors.keys()
 
 
 class UnmaskingJournal:
@@ -58,6 +62,7 @@ class UnmaskingJournal:
             raise ValueError(str(error)) from None
 
     def find(self, context: pb.SumContext) -> JournalEntry | None:
+        """Returns the latest sum of this kind over this model, from any round."""
         return self._entries.get(_key(context))
 
     def write(self, context: pb.SumContext, entry: JournalEntry) -> None:

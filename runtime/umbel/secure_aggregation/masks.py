@@ -4,6 +4,10 @@ A long number of several words is masked as a whole, with carries: see `umbel.se
 
 A masked vector ends with one more word, the sum of its numbers before masking. Sums keep that relation, so it shows
 whether exactly the right masks were removed.
+
+An example modulo 100: the silos a and b have the values 3 and 4, the own masks 50 and 81, and the pair mask 62. Then a
+sends 3 + 50 + 62 = 15, and b sends 4 + 81 − 62 = 23. The server adds them, later learns the own masks, and gets
+38 − 50 − 81 = 7.
 """
 
 from __future__ import annotations
@@ -21,74 +25,87 @@ from umbel.privacy.endorsement import framed
 from umbel.secure_aggregation import carries
 from umbel.secure_aggregation.carries import LongNumbers
 
-PIECE = 16 * 1024  # words at a time, so that they and the key stream stay in the cache
-ZEROS = memoryview(bytes(8 * PIECE))
-BETWEEN_CARRIES = 512  # so many masks of 52 bits fit into a limb beside the sum of 128 silos
+CHUNK_WORDS = 16 * 1024  # words that are masked at a time, so that they and the key stream stay in the cache
+ZEROS = memoryview(bytes(8 * CHUNK_WORDS))
+MAX_MASKS_PER_CARRY = 512  # so many masks of 52 bits fit into a limb beside the sum of 128 silos
 
-Signed = tuple[bytes, int]  # a mask's key, and whether the mask is added (1) or subtracted (-1)
+Mask = tuple[bytes, int]  # the key of its stream, and its sign: whether it is added (1) or subtracted (-1)
 
 
-def derive(secret: bytes, *purpose: bytes | str) -> bytes:
+def derive_key(secret: bytes, *purpose: bytes | str) -> bytes:
     return HKDF(hashes.SHA256(), 32, None, framed(*purpose)).derive(secret)
 
 
-def own_mask(seed: bytes, roll: bytes) -> Signed:
-    """``roll``: the digest of the context and of all silos' keys."""
-    return derive(seed, "umbel own mask 1", roll), 1
+def derive_own_mask(seed: bytes, roll: bytes) -> Mask:
+    """Returns the mask that still hides a silo's vector if the server calls it a dropout, and learns its pair masks.
+
+    ``roll``: the digest of the context and of all silos' keys.
+    """
+    return derive_key(seed, "umbel own mask 1", roll), 1
 
 
-def pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll: bytes) -> Signed:
+def derive_pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll: bytes) -> Mask:
     """The silo whose name sorts first adds it, and the other one subtracts it. Raises ValueError for an invalid key."""
-    shared = key.exchange(X25519PublicKey.from_public_bytes(peer_key))
-    return derive(shared, "umbel pair mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
+    shared_secret = key.exchange(X25519PublicKey.from_public_bytes(peer_key))
+    return derive_key(shared_secret, "umbel pair mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
 
 
-def census_mask(silo: str, peer: str, shared: bytes, roll: bytes) -> Signed:
-    """``shared``: the secret of the two seal keys. Unlike a mask key, they are not revealed if a silo drops out."""
-    return derive(shared, "umbel census mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
+def derive_census_mask(silo: str, peer: str, shared_secret: bytes, roll: bytes) -> Mask:
+    """``shared_secret``: that of the two seal keys. Unlike a mask key, they are not revealed if a silo drops out."""
+    return derive_key(shared_secret, "umbel census mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
 
 
 class MaskStreams:
-    """The random streams that mask one vector, part by part. ``long``: its long numbers; the caller carries."""
+    """The random streams that mask one vector, part by part."""
 
-    def __init__(self, masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> None:
+    def __init__(self, masks: Iterable[Mask], long_numbers: Sequence[LongNumbers] = ()) -> None:
         self.offset = 0  # of the next word
-        self._long = long
+        self._long_numbers = long_numbers
         self._streams = [(Cipher(algorithms.AES(key), modes.CTR(bytes(16))).encryptor(), sign) for key, sign in masks]
-        self._random = np.empty(PIECE + 2, np.uint64)  # older versions of cryptography want room for one more block
+        # Older versions of cryptography want room for one more block of AES.
+        self._random = np.empty(CHUNK_WORDS + 2, np.uint64)
 
     def apply(self, words: Words) -> None:
-        into = self._random.view(np.uint8).data
-        for start in range(0, len(words), PIECE):
-            piece = words[start : start + PIECE]
-            zeros = ZEROS[: piece.nbytes]
-            random = self._random[: len(piece)]
-            widths = carries.widths_of(self._long, self.offset, len(piece))
-            self.offset += len(piece)
+        """Adds all masks to the vector's next words, in place. The caller has to propagate the carries."""
+        random_bytes = self._random.view(np.uint8).data
+        for start in range(0, len(words), CHUNK_WORDS):
+            chunk = words[start : start + CHUNK_WORDS]
+            zeros = ZEROS[: chunk.nbytes]
+            random = self._random[: len(chunk)]
+            usable_bits = carries.find_usable_bits(self._long_numbers, self.offset, len(chunk))
+            self.offset += len(chunk)
             for stream, sign in self._streams:
-                stream.update_into(zeros, into)
-                if widths is not None:
-                    random &= widths
-                (np.add if sign > 0 else np.subtract)(piece, random, out=piece)
+                # Encrypting zeros gives the key stream itself. It lands in ``random``, which is the same memory.
+                stream.update_into(zeros, random_bytes)
+                if usable_bits is not None:
+                    random &= usable_bits
+                if sign > 0:
+                    chunk += random
+                else:
+                    chunk -= random
 
 
-def masked(blocks: Iterable[Words], masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> Iterator[Words]:
-    """Masks the blocks in place, and yields them and then the checksum."""
-    streams = MaskStreams(masks, long)
+def mask_blocks(
+    blocks: Iterable[Words], masks: Iterable[Mask], long_numbers: Sequence[LongNumbers] = ()
+) -> Iterator[Words]:
+    """Masks the blocks of one vector in place, and yields them and then the masked checksum."""
+    streams = MaskStreams(masks, long_numbers)
     checksum = np.zeros(1, np.uint64)
     for block in blocks:
         offset = streams.offset
-        checksum += np.uint64(carries.checksum(block, long, offset))
+        checksum += np.uint64(carries.checksum(block, long_numbers, offset))
         streams.apply(block)
-        carries.carry(block, long, offset)
+        carries.carry(block, long_numbers, offset)
         yield block
     streams.apply(checksum)
     yield checksum
 
 
-def unmask(total: Words, masks: Sequence[Signed], long: Sequence[LongNumbers] = ()) -> bool:
-    """Removes masks from a sum of masked vectors. Returns whether its checksum is right."""
-    for first in range(0, len(masks), BETWEEN_CARRIES):
-        MaskStreams(((key, -sign) for key, sign in masks[first : first + BETWEEN_CARRIES]), long).apply(total)
-        carries.carry(total, long)
-    return carries.checksum(total[:-1], long) == int(total[-1])
+def unmask(total: Words, masks: Sequence[Mask], long_numbers: Sequence[LongNumbers] = ()) -> bool:
+    """Removes masks from a sum of masked vectors, in place. Returns whether its checksum is right."""
+    # Dropouts can leave thousands of masks, which would overflow a limb if all were removed before carrying.
+    for first in range(0, len(masks), MAX_MASKS_PER_CARRY):
+        negated = [(key, -sign) for key, sign in masks[first : first + MAX_MASKS_PER_CARRY]]
+        MaskStreams(negated, long_numbers).apply(total)
+        carries.carry(total, long_numbers)
+    return carries.checksum(total[:-1], long_numbers) == int(total[-1])

@@ -29,36 +29,36 @@ class MetricSum(ServerSum):
         context: pb.SumContext,
         send: Callable[[str, pb.SumStep], None],
         now: float,
-        wait: float,
+        patience: float,
     ) -> None:
-        super().__init__(context, send, now, wait)
+        super().__init__(context, send, now, patience)
         self._names = JobTerms.of(job).sent_metrics
         self._min_cohort = job.spec.privacy.min_cohort
         self._layout: MetricWords | None = None
         self._total = np.zeros(0, np.uint64)
-        self._arriving: dict[str, bytearray] = {}
-        self._summed: set[str] = set()
+        self._incomplete: dict[str, bytearray] = {}  # the chunks of each silo's vector so far
+        self._summed: set[str] = set()  # the silos whose vectors are in the total
         self.tick(now)
 
     def take(self, silo: str, step: pb.SumStep, now: float) -> None:
         if step.WhichOneof("step") == "words" and self.collects_from(silo) and silo not in self._summed:
-            self._take_words(silo, step.words)
+            self._receive_chunk(silo, step.words)
         elif step.WhichOneof("step") == "shares" and self.context.census and self.stage is SumStage.SHARES:
-            self._take_entry(silo, step.census.get(silo, b""))
+            self._receive_census_entry(silo, step.census.get(silo, b""))
         super().take(silo, step, now)
 
-    def _take_entry(self, silo: str, entry: bytes) -> None:
+    def _receive_census_entry(self, silo: str, entry: bytes) -> None:
         if silo in self.present and len(entry) == census.entry_bytes(self._names):
             self.census[silo] = entry
         else:
             self.drop([silo])
 
-    def _next(self, now: float) -> None:
+    def _advance_stage(self, now: float) -> None:
         some_dropped_out = self.present != self.keys.keys()
         if self.context.census and self.stage is SumStage.SHARES and some_dropped_out:
             self._restart_without_dropouts(now)
         else:
-            super()._next(now)
+            super()._advance_stage(now)
 
     def _restart_without_dropouts(self, now: float) -> None:
         context = copy.copy(self.context)
@@ -66,12 +66,13 @@ class MetricSum(ServerSum):
             del context.cohort[silo]
         self._start(context, now)
 
-    def _take_words(self, silo: str, words: pb.Words) -> None:
-        data = self._arriving.setdefault(silo, bytearray())
+    def _receive_chunk(self, silo: str, words: pb.Words) -> None:
+        data = self._incomplete.setdefault(silo, bytearray())
+        # A silo that reconnects sends all chunks again, so only the next one counts.
         if words.offset == len(data) and len(data) + len(words.data) <= self._total.nbytes:
             data += words.data
         if len(data) == self._total.nbytes:
-            self._total += np.frombuffer(self._arriving.pop(silo), np.uint64)
+            self._total += np.frombuffer(self._incomplete.pop(silo), np.uint64)
             self._summed.add(silo)
 
     def tick(self, now: float) -> None:
@@ -80,6 +81,7 @@ class MetricSum(ServerSum):
         super().tick(now)
         if self.stage is not SumStage.COLLECTING:
             return
+        # Collecting has just begun. Only now is the census complete, and with it the length of the vectors.
         if self._layout is None:
             entries = self.census.values() if self.context.census else None
             self._layout = MetricWords(self.keys, self._names, self.context.threshold, self._min_cohort, entries)
@@ -89,16 +91,17 @@ class MetricSum(ServerSum):
             self.close(self._summed, now)
 
     def _keep_to_earlier_survivors(self) -> None:
+        """If this sum was unmasked before, drops the silos that were not in it. The journals allow no others."""
         for keys in list(self.keys.values()):
             earlier_survivors = keys.bound
             if earlier_survivors:
                 self.drop(self.present.difference(earlier_survivors))
 
-    def result(self, into: Reducer) -> dict[str, int] | None:
-        """Fills ``into``, and returns the number of silos behind each metric; None if there is no sum."""
+    def unmask_metrics(self, reducer: Reducer) -> dict[str, int] | None:
+        """Fills ``reducer``, and returns the number of silos behind each metric; None if there is no valid sum."""
         layout = self._layout
         if self.stage is not SumStage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
             return None
-        if not layout.decode(self._total[:-1], len(self.survivors), into):
+        if not layout.decode(self._total[:-1], len(self.survivors), reducer):
             return None
-        return {name: into.sums[name].members for name in self._names}
+        return {name: reducer.sums[name].members for name in self._names}

@@ -1,4 +1,7 @@
-"""A silo's metrics as words, and their sum as what the server would have summed itself.
+"""Encodes a silo's metrics as 64-bit words, and decodes their sum into the `Reducer` that plain metrics would give.
+
+The vector begins with a header: the silo's examples, how many values it has dropped for each of `DROP_REASONS`, and for
+each of the job's metrics whether it was infinite. One `MetricSlot` for each metric follows.
 
 A metric gets words only if ``minCohort`` silos would have it after the worst dropout; otherwise its sum could be the
 value of one silo. `umbel.secure_aggregation.census` finds out how many have it.
@@ -22,14 +25,19 @@ from umbel.secure_aggregation import census, exact
 from umbel.secure_aggregation.carries import LongNumbers
 from umbel.wire import umbel_pb2 as pb
 
-COUNTED = (release.NOT_FINITE, release.UNDECLARED)
+DROP_REASONS = (release.NOT_FINITE, release.UNDECLARED)
+SLOT_COUNTS = 3  # members, examples and clipped values
 
 Integers = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class MetricSlot:
-    """The words of one metric: members, examples, clipped values, and then its total or its cells."""
+    """The words of one metric: members, examples, clipped values, and then a content that depends on its kind.
+
+    A plain mean has one exact number, and the kinds in `pooled.FOUR_NUMBERS` have four. Their ``size`` is 0. A curve
+    has a count for each key from −size to size − 1. A metric by class has a confusion matrix of size × size counts.
+    """
 
     name: str
     kind: str
@@ -41,42 +49,62 @@ class MetricSlot:
 
     @property
     def exact_numbers(self) -> int:
-        """How many of them follow the three counts."""
-        return 0 if self.size else 4 if self.kind else 1
+        """How many exact numbers the content has."""
+        if self.size:
+            return 0
+        return 4 if self.kind else 1
 
     @property
     def length(self) -> int:
         if self.is_curve:
-            return 3 + 2 * self.size
-        return 3 + exact.LIMBS * self.exact_numbers + self.size**2
+            return SLOT_COUNTS + 2 * self.size
+        return SLOT_COUNTS + exact.LIMBS * self.exact_numbers + self.size**2
 
-    def encode(self, own: MetricTotal, into: Integers) -> None:
-        into[:3] = own.members, own.examples, own.clipped
+    def encode(self, metric: MetricTotal, out: Integers) -> None:
+        out[:SLOT_COUNTS] = metric.members, metric.examples, metric.clipped
         if self.size:
-            keys = np.array(list(own.cells))
-            classes = keys // pooled.CLASSES * self.size + keys % pooled.CLASSES
-            into[3 + (keys + self.size if self.is_curve else classes)] = list(own.cells.values())
+            keys = np.array(list(metric.cells))
+            out[SLOT_COUNTS + self._to_indices(keys)] = list(metric.cells.values())
         else:
-            numbers = [Fraction(own.cells[key]) for key in range(4)] if self.kind else [own.total]
-            into[3:] = [limb for number in numbers for limb in exact.limbs_of(number)]
+            numbers = [Fraction(metric.cells[key]) for key in range(4)] if self.kind else [metric.total]
+            out[SLOT_COUNTS:] = [limb for number in numbers for limb in exact.to_limbs(number)]
 
-    def decode(self, words: Integers, into: MetricTotal) -> None:
-        into.members, into.examples, into.clipped = words[:3].tolist()
-        into.kinds = {self.kind}
-        rest = words[3:]
+    def decode(self, words: Integers, out: MetricTotal) -> None:
+        out.members, out.examples, out.clipped = words[:SLOT_COUNTS].tolist()
+        out.kinds = {self.kind}
+        content = words[SLOT_COUNTS:]
         if self.size:
-            (places,) = rest.nonzero()
-            classes = places // self.size * pooled.CLASSES + places % self.size
-            keys = places - self.size if self.is_curve else classes
-            into.cells = Counter(dict(zip(keys.tolist(), rest[places].tolist(), strict=True)))
+            (indices,) = content.nonzero()
+            out.cells = Counter(dict(zip(self._to_keys(indices).tolist(), content[indices].tolist(), strict=True)))
         elif self.kind:
-            into.cells.update(dict(enumerate(map(exact.number_of, rest.reshape(4, -1).tolist()))))
+            numbers = map(exact.from_limbs, content.reshape(4, -1).tolist())
+            out.cells.update(dict(enumerate(numbers)))
         else:
-            into.total = exact.number_of(rest.tolist())
+            out.total = exact.from_limbs(content.tolist())
+
+    def is_plausible(self, words: Integers, survivors: int) -> bool:
+        """Whether these words can be the sum of so many honest silos."""
+        members, examples = words[:2]
+        if not 0 < members <= min(survivors, examples):
+            return False
+        return not self.size or bool(words.min() >= 0 and words[SLOT_COUNTS:].any())
+
+    def _to_indices(self, keys: Integers) -> Integers:
+        """Returns where the cells with these keys lie in the content. Empty cells are sent too, to hide which exist."""
+        if self.is_curve:
+            return keys + self.size
+        labels, predictions = divmod(keys, pooled.CLASSES)
+        return labels * self.size + predictions
+
+    def _to_keys(self, indices: Integers) -> Integers:
+        if self.is_curve:
+            return indices - self.size
+        labels, predictions = divmod(indices, self.size)
+        return labels * pooled.CLASSES + predictions
 
 
 class MetricWords:
-    """The layout of one sum.
+    """The layout of one sum of metrics. The server and each silo compute the same one from the census.
 
     ``names``: the job's metrics. ``entries``: every silo's masked entry in the census; None if the sum has none, so
     that ``keys`` list the metrics. ``withheld``: how many metrics get no words, by reason.
@@ -93,50 +121,57 @@ class MetricWords:
         self.withheld: Counter[str] = Counter()
         self._names = sorted(names)
         self._slots: list[MetricSlot] = []
-        found = census.listed(keys) if entries is None else census.count(entries, names)
-        for name, tally in ((name, found[name]) for name in self._names if name in found):
+        tallies = census.tally_unmasked_lists(keys) if entries is None else census.tally_entries(entries, names)
+        # With 7 silos and a threshold of 5, two may drop out. A minCohort of 3 then needs 5 silos with the metric.
+        max_dropouts = len(keys) - threshold
+        for name in self._names:
+            if name not in tallies:
+                continue
+            tally = tallies[name]
             if tally.kind is None:
                 self.withheld[release.INCONSISTENT] += 1
-            elif tally.silos - (len(keys) - threshold) >= min_cohort:
+            elif tally.silos - max_dropouts >= min_cohort:
                 self._slots.append(MetricSlot(name, tally.kind, tally.size))
             else:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
-        self._head = 1 + len(COUNTED) + len(self._names)
-        self.length = self._head + sum(slot.length for slot in self._slots)
+        self._header_length = 1 + len(DROP_REASONS) + len(self._names)
+        self.length = self._header_length + sum(slot.length for slot in self._slots)
 
     def long_numbers(self) -> list[LongNumbers]:
         runs = []
-        start = self._head
+        start = self._header_length
         for slot in self._slots:
-            runs.append(exact.run_of(start + 3, slot.exact_numbers))
+            runs.append(exact.describe_run(start + SLOT_COUNTS, slot.exact_numbers))
             start += slot.length
         return runs
 
-    def _parts(self, words: Integers) -> Iterator[tuple[MetricSlot, Integers]]:
-        start = self._head
+    def _split_slots(self, words: Integers) -> Iterator[tuple[MetricSlot, Integers]]:
+        start = self._header_length
         for slot in self._slots:
             yield slot, words[start : start + slot.length]
             start += slot.length
 
-    def encode(self, own: Reducer) -> Words:
+    def encode(self, metrics: Reducer) -> Words:
+        """Returns the vector of one silo. The slot of a metric that it lacks stays zero."""
         words = np.zeros(self.length, np.int64)
-        infinite = (own.sums[name].infinite for name in self._names)
-        words[: self._head] = own.examples, *(own.dropped[reason] for reason in COUNTED), *infinite
-        for slot, part in self._parts(words):
-            if own.sums[slot.name].members:
-                slot.encode(own.sums[slot.name], part)
+        dropped = [metrics.dropped[reason] for reason in DROP_REASONS]
+        infinite = [metrics.sums[name].infinite for name in self._names]
+        words[: self._header_length] = [metrics.examples, *dropped, *infinite]
+        for slot, slot_words in self._split_slots(words):
+            if metrics.sums[slot.name].members:
+                slot.encode(metrics.sums[slot.name], slot_words)
         return words.view(np.uint64)
 
-    def decode(self, total: Words, members: int, into: Reducer) -> bool:
-        """False: honest silos cannot have sent this."""
+    def decode(self, total: Words, members: int, out: Reducer) -> bool:
+        """Fills ``out`` from the sum of ``members`` vectors. Returns False if honest silos cannot have sent it."""
         words = total.view(np.int64)
-        into.members = members
-        (into.examples, *counts) = words[: self._head].tolist()
-        into.dropped = self.withheld + Counter(dict(zip(COUNTED, counts, strict=False)))
-        for name, infinite in zip(self._names, counts[len(COUNTED) :], strict=True):
-            into.sums[name].infinite = infinite
-        for slot, part in self._parts(words):
-            if not 0 < part[0] <= min(members, part[1]) or (slot.size and (part.min() < 0 or not part[3:].any())):
+        out.members = members
+        (out.examples, *counts) = words[: self._header_length].tolist()
+        out.dropped = self.withheld + Counter(dict(zip(DROP_REASONS, counts, strict=False)))
+        for name, infinite in zip(self._names, counts[len(DROP_REASONS) :], strict=True):
+            out.sums[name].infinite = infinite
+        for slot, slot_words in self._split_slots(words):
+            if not slot.is_plausible(slot_words, members):
                 return False
-            slot.decode(part, into.sums[slot.name])
-        return all(pooled.is_possible(kind, total.cells) for total in into.sums.values() for kind in total.kinds)
+            slot.decode(slot_words, out.sums[slot.name])
+        return all(pooled.is_possible(kind, metric.cells) for metric in out.sums.values() for kind in metric.kinds)

@@ -15,7 +15,7 @@ from umbel.core.global_model import Accepted, GlobalModel
 
 
 class MaskedModel(GlobalModel):
-    """A global model that adds masked replies as 64-bit integers, and gets their sum by `take_sum` once it is unmasked.
+    """A global model that adds masked replies as 64-bit integers, and gets their sum by `load_sum` once it is unmasked.
 
     ``words``: the sum of the open attempt's replies.
     """
@@ -29,11 +29,12 @@ class MaskedModel(GlobalModel):
         super().open(start)
 
     def admit(self, facts: UpdateFacts, rescale: float, examples: int) -> AdmittedUpdate:
-        """The silo has already asked the strategy, and has weighted its update."""
+        """Admits every update as it is. The silo has already asked the strategy, and has weighted its update."""
         return AdmittedUpdate(examples, 1.0, Admission(1.0))
 
     def add(self, accepted: Sequence[Accepted]) -> None:
-        for words in (arrival.reply.view(np.uint64) for arrival, _ in accepted):
+        for arrival, _ in accepted:
+            words = arrival.reply.view(np.uint64)
             if len(words) != len(self.words):
                 self.words = np.empty_like(words)
             if self._summed:
@@ -43,12 +44,18 @@ class MaskedModel(GlobalModel):
             words[:] = 0
             self._summed += 1
 
-    def take_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
-        """Takes the unmasked sum of the silos with these numbers of examples. False: it is out of range."""
-        seen = weighted(cohort, self.weights).values()
-        weights = np.array([1.0 if self.strategy.uniform else float(weight) for weight in seen])
-        used = self._replies.load(words, weights) if self._replies else 0
-        return used is not None and self.aggregation.load(words[used:], weights, sum(cohort.values()), sums)
+    def load_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
+        """Puts the unmasked sum where the plain updates would have been added. Returns False if it is out of range.
+
+        ``cohort``: the survivors with their numbers of examples. ``sums``: the totals of `Admission.sums`.
+        """
+        silo_weights = weighted(cohort, self.weights).values()
+        weights = np.array([1.0 if self.strategy.uniform else float(weight) for weight in silo_weights])
+        # An algorithm's vectors, such as SCAFFOLD's control variate, come before the update.
+        update_start = self._replies.load(words, weights) if self._replies else 0
+        if update_start is None:
+            return False
+        return self.aggregation.load(words[update_start:], weights, sum(cohort.values()), sums)
 
     def discard(self) -> None:
         self.words[:] = 0

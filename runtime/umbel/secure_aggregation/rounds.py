@@ -1,4 +1,4 @@
-"""The server's side of secure aggregation in rounds: it stands beside the coordinator, and answers `Unmask`.
+"""The server's side of secure aggregation in rounds. It follows the round engine's actions, and carries out `Unmask`.
 
 The keys of a sum of updates are agreed on while the silos train. Metrics get a second, small sum afterwards, because
 only then does a silo know which ones it has.
@@ -47,163 +47,190 @@ class MaskedRounds:
         self.length = 0  # the bytes of a masked update in the open attempt
         self._job = job
         self._uid = uid
-        self._core = coordinator
+        self._coordinator = coordinator
         self._global_model = coordinator.model
         self._host = host
         self._send = send
-        self._subject = subject
-        self._opened: do.OpenRound | None = None  # until its first task tells the model
-        self._model = b""  # that of the latest task
-        self._updates: ServerSum | None = None
-        self._metrics: MetricSum | None = None
-        self._unmask: do.Unmask | None = None
-        self._outdated: set[str] = set()  # the silos whose clients know no census
-        self._told: set[str | frozenset[str]] = set()  # the dropouts and bound cohorts that the engine knows of
+        self._get_model_digest = subject
+        self._pending_open: do.OpenRound | None = None  # an attempt that has sent no task yet
+        self._model_digest = b""  # that of the latest task
+        self._update_sum: ServerSum | None = None
+        self._metric_sum: MetricSum | None = None
+        self._is_unmasking = False
+        self._without_census: set[str] = set()  # the silos whose clients are too old for one
+        # What the engine has been told in the open attempt:
+        self._reported_dropouts: set[str] = set()
+        self._reported_cohorts: set[frozenset[str]] = set()
 
     def act(self, action: do.Action) -> None:
         match action:
             case do.OpenRound():
-                self._opened = action
-                self._updates = None
-                self._told = set()
+                self._pending_open = action
+                self._update_sum = None
+                self._reported_dropouts = set()
+                self._reported_cohorts = set()
             case do.SendTask():
-                self._model = self._subject(action)
-                if self._opened is not None and not action.evaluation:
-                    opened = self._opened
-                    self._opened = None
-                    self._begin_updates(opened)
+                self._model_digest = self._get_model_digest(action)
+                # The silos sign the model's digest, so the sum cannot begin before the attempt's first task.
+                if self._pending_open is not None and not action.evaluation:
+                    opened = self._pending_open
+                    self._pending_open = None
+                    self._begin_update_sum(opened)
             case do.Abandon():
-                self._end()
+                self._end_sums()
             case do.Unmask():
                 self._begin_unmasking(action)
 
-    def _context(self, kind: int, round: int, attempt: int, cohort: Mapping[str, int]) -> pb.SumContext:
-        named = {"job_uid": self._uid, "epoch": self._core.engine.epoch, "round": round, "attempt": attempt}
-        named |= {"threshold": self._job.spec.rounds.quorum, "carries": True}
-        return pb.SumContext(kind=kind, **named, cohort=cohort, subject=self._model)  # type: ignore[arg-type]
+    def _make_context(self, kind: int, round: int, attempt: int, cohort: Mapping[str, int]) -> pb.SumContext:
+        return pb.SumContext(
+            kind=kind,  # type: ignore[arg-type]
+            job_uid=self._uid,
+            epoch=self._coordinator.engine.epoch,
+            round=round,
+            attempt=attempt,
+            threshold=self._job.spec.rounds.quorum,
+            carries=True,
+            cohort=cohort,
+            subject=self._model_digest,
+        )
 
-    def _begin_updates(self, opened: do.OpenRound) -> None:
+    def _begin_update_sum(self, opened: do.OpenRound) -> None:
         model = self._global_model
-        spec = self._job.spec
+        engine = self._coordinator.engine
         strategy = model.strategy
-        context = self._context(pb.SumContext.UPDATES, opened.round, opened.attempt, opened.cohort)
-        algorithm = spec.strategy.name if isinstance(strategy, Algorithm) else ""
+        # Each silo weights and rounds its own update, so the context has all that the strategy needs for that.
+        context = self._make_context(pb.SumContext.UPDATES, opened.round, opened.attempt, opened.cohort)
+        algorithm = self._job.spec.strategy.name if isinstance(strategy, Algorithm) else ""
         context.layout = update_words.layout_digest(algorithm, model.query)
-        context.rounds = self._core.engine.total
+        context.rounds = engine.total
         context.planned_steps = opened.planned_steps
         context.parameters.update(strategy.parameters)
         if strategy.summed:
             context.state.update({name: float(number) for name, number in strategy.state().items()})
         context.reply_bound = model.reply_bound
-        fine = update_words.start_of(context, model.weights).unequal
-        self.length = 8 * update_words.length_of(model.query, strategy, fine=fine)
-        patience = min(self._step_seconds(), self._core.engine.timeout / 4)  # the others need time to upload
-        self._updates = ServerSum(context, self._send, self._host.clock(), patience)
+        fine = update_words.make_round_start(context, model.weights).unequal
+        self.length = 8 * update_words.count_words(model.query, strategy, fine=fine)
+        # After waiting for a silent silo's keys or shares, the others still need time to upload.
+        patience = min(self._step_seconds(), engine.timeout / 4)
+        self._update_sum = ServerSum(context, self._send, self._host.clock(), patience)
 
     def _step_seconds(self) -> float:
-        return max(STEP_SECONDS, self._core.engine.patience)
+        return max(STEP_SECONDS, self._coordinator.engine.patience)
 
     def _begin_unmasking(self, action: do.Unmask) -> None:
+        """Closes the sum of updates, if this is a training, and begins the sum of the survivors' metrics."""
         now = self._host.clock()
-        self._unmask = action
+        self._is_unmasking = True
         if not action.evaluation:
-            assert self._updates is not None, "there are survivors"
-            self._updates.close(action.survivors, now)
+            assert self._update_sum is not None, "there are survivors"
+            self._update_sum.close(action.survivors, now)
         kind = pb.SumContext.EVALUATION_METRICS if action.evaluation else pb.SumContext.TRAINING_METRICS
-        context = self._context(kind, action.round, action.attempt, dict.fromkeys(action.survivors, 0))
-        context.census = self._outdated.isdisjoint(action.survivors)
-        self._metrics = MetricSum(self._job, context, self._send, now, self._step_seconds())
+        context = self._make_context(kind, action.round, action.attempt, dict.fromkeys(action.survivors, 0))
+        context.census = self._without_census.isdisjoint(action.survivors)
+        self._metric_sum = MetricSum(self._job, context, self._send, now, self._step_seconds())
 
-    def _end(self) -> None:
-        for each in self._sums():
-            if each.stage is not SumStage.DONE:
-                each.drop(each.present)
-        self._opened = None
-        self._updates = None
-        self._metrics = None
-        self._unmask = None
+    def _end_sums(self) -> None:
+        for secure_sum in self._open_sums():
+            if secure_sum.stage is not SumStage.DONE:
+                secure_sum.drop(secure_sum.present)  # the silos then stop waiting, and discard their secrets
+        self._pending_open = None
+        self._update_sum = None
+        self._metric_sum = None
+        self._is_unmasking = False
 
-    def _sums(self) -> list[ServerSum]:
-        return [secure_sum for secure_sum in (self._updates, self._metrics) if secure_sum is not None]
+    def _open_sums(self) -> list[ServerSum]:
+        return [secure_sum for secure_sum in (self._update_sum, self._metric_sum) if secure_sum is not None]
 
-    # ---- what the silos do
+    # ---- messages from the silos
 
     def take(self, silo: str, step: pb.SumStep) -> bool:
-        for each in self._sums():
-            if each.id == step.id:
-                each.take(silo, step, self._host.clock())
+        for secure_sum in self._open_sums():
+            if secure_sum.id == step.id:
+                secure_sum.take(silo, step, self._host.clock())
         return True
 
     def joined(self, silo: str, features: Collection[str]) -> None:
-        self._outdated = self._outdated - {silo} if CENSUS in features else self._outdated | {silo}
-        for each in self._sums():
-            each.repeat(silo)
+        if CENSUS in features:
+            self._without_census.discard(silo)
+        else:
+            self._without_census.add(silo)
+        for secure_sum in self._open_sums():
+            secure_sum.resend_steps(silo)
 
     def header_fault(self, silo: str, header: pb.UpdateHeader, accepted: Collection[str]) -> str | None:
-        if header.codec != MASKED or self._updates is None or not self._updates.collects_from(silo):
+        if header.codec != MASKED or self._update_sum is None or not self._update_sum.collects_from(silo):
             return "MALFORMED"
         return None if header.length == self.length else "WRONG_LENGTH"
 
-    # ---- what follows from that
+    # ---- events for the round engine
 
     @property
     def wake_at(self) -> float | None:
-        return min(
-            (secure_sum.deadline for secure_sum in self._sums() if secure_sum.deadline is not None), default=None
-        )
+        deadlines = [secure_sum.deadline for secure_sum in self._open_sums() if secure_sum.deadline is not None]
+        return min(deadlines, default=None)
 
     def tick(self) -> None:
+        # One event at a time: each may make the engine close or abandon the attempt, which changes the sums by `act`.
         while True:
-            for each in self._sums():
-                each.tick(self._host.clock())
-            event = self._news()
+            for secure_sum in self._open_sums():
+                secure_sum.tick(self._host.clock())
+            event = self._pop_event()
             if event is None:
                 break
-            self._core.handle(event)
-        updates = self._updates
-        metrics = self._metrics
-        action = self._unmask
-        if action is None or metrics is None or (updates is not None and updates.stage not in ENDED):
+            self._coordinator.handle(event)
+        updates = self._update_sum  # None in an evaluation
+        metrics = self._metric_sum
+        if not self._is_unmasking or metrics is None or (updates is not None and updates.stage not in ENDED):
             return
+        # If the sum of updates has failed, the attempt is lost, and its metrics are not worth waiting for.
         if metrics.stage in ENDED or (updates is not None and updates.stage is SumStage.FAILED):
-            self._end()
-            self._host.queue(partial(self._finish, updates, metrics))
+            self._end_sums()
+            self._host.queue(partial(self._finish_unmasking, updates, metrics))
 
-    def _news(self) -> ev.Event | None:
-        """Returns the next thing that the engine has to learn of the open attempt's sum."""
-        updates = self._updates
-        if updates is None or self._unmask is not None:
+    def _pop_event(self) -> ev.Event | None:
+        """Returns the next change in who can be in the sum of updates. Each is returned once."""
+        updates = self._update_sum
+        if updates is None or self._is_unmasking:
             return None
         context = updates.context
-        for bound in (frozenset(keys.bound) for keys in updates.keys.values() if keys.bound):
-            valid = len(bound) >= context.threshold and all(map(self._core.engine.is_member, bound))
-            if valid and bound not in self._told:
-                self._told.add(bound)
-                updates.drop(updates.present - bound)
-                return ev.CohortBound(bound)
-        for silo in sorted(context.cohort.keys() - updates.present - self._told):
-            self._told.add(silo)
+        # A silo that has helped to unmask a sum over this model accepts only that sum's survivors; see `journal`.
+        for keys in updates.keys.values():
+            if not keys.bound:
+                continue
+            cohort = frozenset(keys.bound)
+            is_valid = len(cohort) >= context.threshold and all(map(self._coordinator.engine.is_member, cohort))
+            if is_valid and cohort not in self._reported_cohorts:
+                self._reported_cohorts.add(cohort)
+                updates.drop(updates.present - cohort)
+                return ev.CohortBound(cohort)
+        # A silo that has left the sum cannot mask its update, so the engine must not wait for it.
+        if dropouts := context.cohort.keys() - updates.present - self._reported_dropouts:
+            silo = min(dropouts)
+            self._reported_dropouts.add(silo)
             return ev.Declined(silo, context.round, context.attempt, False, NO_MASKS)
         return None
 
-    async def _finish(self, updates: ServerSum | None, metrics: MetricSum) -> None:
-        recorder = self._core.recorder
+    async def _finish_unmasking(self, updates: ServerSum | None, metrics: MetricSum) -> None:
+        """Removes the masks, and answers the engine's `Unmask`. If only the metrics fail, they are withheld."""
+        recorder = self._coordinator.recorder
         reducer = recorder.new_reducer()
-        reporters = await self._host.compute(partial(metrics.result, reducer))
-        failed = reporters is None and bool(metrics.context.cohort)
-        recorder.take_unmasked(None if failed else reducer, evaluation=updates is None)
+        silos_per_metric = await self._host.compute(partial(metrics.unmask_metrics, reducer))
+        metrics_failed = silos_per_metric is None and bool(metrics.context.cohort)
+        recorder.take_unmasked(None if metrics_failed else reducer, evaluation=updates is None)
         if updates is None:
-            silos = frozenset(() if reporters is None else metrics.survivors)
-            self._core.handle(ev.EvaluationUnmasked(silos, reporters or {}))
+            silos = frozenset(() if silos_per_metric is None else metrics.survivors)
+            self._coordinator.handle(ev.EvaluationUnmasked(silos, silos_per_metric or {}))
         elif updates.stage is not SumStage.DONE:
-            self._core.handle(ev.UnmaskFailed(reasons.UNMASKING_FAILED))
+            self._coordinator.handle(ev.UnmaskFailed(reasons.UNMASKING_FAILED))
         else:
             unmasked = await self._host.compute(partial(self._unmask_updates, updates))
-            self._core.handle(unmasked or ev.UnmaskFailed(reasons.BAD_SUM))
+            self._coordinator.handle(unmasked or ev.UnmaskFailed(reasons.BAD_SUM))
 
     def _unmask_updates(self, updates: ServerSum) -> ev.Unmasked | None:
         model = self._global_model
         cohort = {silo: updates.context.cohort[silo] for silo in updates.survivors}
-        fine = update_words.start_of(updates.context, model.weights).unequal
-        long = update_words.long_numbers(model.query, model.strategy, fine=fine)
-        return update_words.take_total(model, model.words, cohort) if updates.unmask(model.words, long) else None
+        fine = update_words.make_round_start(updates.context, model.weights).unequal
+        long_numbers = update_words.locate_long_numbers(model.query, model.strategy, fine=fine)
+        if not updates.unmask(model.words, long_numbers):
+            return None
+        return update_words.load_unmasked_sum(model, model.words, cohort)

@@ -28,27 +28,29 @@ MISMATCH = (
 
 @dataclass(frozen=True, slots=True)
 class ScalingRule:
-    """One party's rule. ``suits_earlier``: a party before 0.5 that has the same job follows it too."""
+    """One party's rule. ``feature``: its name, such as "scaling:AsIs". ``matches_old_releases``: a party before 0.5
+    that has the same job follows it too."""
 
     feature: str
-    suits_earlier: bool
+    matches_old_releases: bool
 
     @classmethod
     def of_job(cls, job: FederatedJob) -> ScalingRule:
-        """``job``: resolved."""
+        """Returns the rule of a resolved job, which may rely on a default that older releases do not share."""
         rule = cls.of_terms(JobTerms.of(job))
-        return replace(rule, suits_earlier=False) if job.defaults.new_partial_default else rule
+        return replace(rule, matches_old_releases=False) if job.defaults.new_partial_default else rule
 
     @classmethod
     def of_terms(cls, terms: JobTerms) -> ScalingRule:
-        """``terms``: from a hub, which has given the same values to every party."""
+        """Returns the rule of terms from a hub, which has given the same values to every party."""
         feature = PREFIX + terms.partial_updates
         profile = strategies.STRATEGIES.get(terms.strategy)
+        # FedNova and q-FedAvg take their papers' steps only if a parameter asks for that. Before 0.5 they always did.
         if profile and profile.papers_step and not terms.parameters.get(profile.papers_step):
-            return cls(f"{feature},convex", suits_earlier=False)
-        return cls(feature, suits_earlier=True)
+            return cls(f"{feature},convex", matches_old_releases=False)
+        return cls(feature, matches_old_releases=True)
 
     def agrees(self, features: Iterable[str]) -> bool:
-        """``features``: those of the other side."""
-        named = [feature for feature in features if feature.startswith(PREFIX)]
-        return named == [self.feature] if named else self.suits_earlier
+        """Whether the other side, which has announced these features, follows this rule."""
+        their_rules = [feature for feature in features if feature.startswith(PREFIX)]
+        return their_rules == [self.feature] if their_rules else self.matches_old_releases

@@ -23,7 +23,7 @@ from umbel.rounds import actions as do
 from umbel.secure_aggregation.model import MaskedModel
 from umbel.secure_aggregation.rounds import MaskedRounds
 from umbel.secure_aggregation.scaling import ScalingRule
-from umbel.secure_aggregation.update_words import has_buffers, length_of
+from umbel.secure_aggregation.update_words import count_words, has_buffers
 from umbel.tensors import codecs
 from umbel.tensors.layout import Array, Layout
 from umbel.wire import umbel_pb2 as pb
@@ -58,7 +58,7 @@ class ServerAggregation(Protocol):
     def rounds(
         self, uid: str, coordinator: Coordinator, host: Host, send: SendStep, subject: ModelDigest
     ) -> RoundExchange:
-        """Creates the part that accompanies a coordinator. The arguments are those of `MaskedRounds`."""
+        """Creates the `RoundExchange` for a coordinator. The arguments are those of `MaskedRounds`."""
 
     def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
         """Returns the RefusalReason for a client with these features that cannot send this model's updates."""
@@ -158,7 +158,8 @@ class PlainRounds:
         if codec not in accepted:
             return "MALFORMED"
         length = codecs.encoded_length(codec, self._model.query.reply)
-        if not (0 < header.length < length if compressed else header.length == length):
+        has_right_length = 0 < header.length < length if compressed else header.length == length
+        if not has_right_length:
             return "WRONG_LENGTH"
         if header.steps_planned and header.steps_done > header.steps_planned:
             return "MALFORMED"
@@ -179,8 +180,8 @@ class SecureServer:
     def model(
         self, down: Layout, values: Bytes, arrays: Mapping[str, Array] | None = None, *, simulated: bool = False
     ) -> GlobalModel:
-        kind = GlobalModel if simulated else MaskedModel
-        return kind(self._job, down, values, arrays, simulated=simulated, may_refine=False)
+        model_class = GlobalModel if simulated else MaskedModel
+        return model_class(self._job, down, values, arrays, simulated=simulated, may_refine=False)
 
     def rounds(
         self, uid: str, coordinator: Coordinator, host: Host, send: SendStep, subject: ModelDigest
@@ -194,8 +195,9 @@ class SecureServer:
 
     def complete_welcome(self, welcome: pb.Welcome, model: GlobalModel) -> None:
         welcome.features.append(ScalingRule.of_job(self._job).feature)
-        welcome.max_upload_bytes = 8 * length_of(model.query, model.strategy, fine=True)
+        # Uploads are largest in a fine round, in which a trained value takes two words; see `Accumulator.reset`.
+        welcome.max_upload_bytes = 8 * count_words(model.query, model.strategy, fine=True)
 
     def upload_bytes(self, model: GlobalModel, cohort: Mapping[str, int], encoded: int) -> int:
         fine = RoundStart.of(0, weighted(cohort, model.weights), 0.0).unequal
-        return 8 * length_of(model.query, model.strategy, fine=fine)
+        return 8 * count_words(model.query, model.strategy, fine=fine)

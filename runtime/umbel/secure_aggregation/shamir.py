@@ -1,4 +1,8 @@
-"""Shamir's secret sharing of 32 bytes. A silo's share is the value of a random polynomial at the silo's point."""
+"""Shamir's secret sharing of 32 bytes. A silo's share is the value of a random polynomial at the silo's point.
+
+The secret is the value at 0. For the secret 7 and a threshold of 2, the polynomial may be 7 + 5x. The points 1 and 2
+get the shares 12 and 17. Their Lagrange coefficients are 2 and −1, and 2 × 12 − 17 = 7.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,7 @@ def split(secret: bytes, threshold: int, points: Sequence[int]) -> list[bytes]:
     coefficients = [*(secrets.randbelow(PRIME) for _ in range(threshold - 1)), int.from_bytes(secret, "big")]
     shares = []
     for point in points:
+        # Horner's rule: the last coefficient, which is the secret, becomes the constant term.
         value = 0
         for coefficient in coefficients:
             value = value * point + coefficient
@@ -22,21 +27,21 @@ def split(secret: bytes, threshold: int, points: Sequence[int]) -> list[bytes]:
     return shares
 
 
-def weights_at_zero(points: Sequence[int]) -> list[int]:
-    """Returns Lagrange's coefficients. They are the same for all secrets whose shares come from these points."""
+def lagrange_coefficients(points: Sequence[int]) -> list[int]:
+    """Returns the weight of each point's share in the value at 0. They are the same for all secrets."""
     weights = []
     for point in points:
-        above = 1
-        below = 1
+        numerator = 1
+        denominator = 1
         for other in points:
             if other != point:
-                above = above * other
-                below = below * (other - point)
-        weights.append(above * pow(below, -1, PRIME) % PRIME)
+                numerator *= other
+                denominator *= other - point
+        weights.append(numerator * pow(denominator, -1, PRIME) % PRIME)
     return weights
 
 
-def join(weights: Sequence[int], shares: Sequence[bytes]) -> bytes:
-    """Wrong shares give a wrong secret, so the caller has to check it."""
+def reconstruct(weights: Sequence[int], shares: Sequence[bytes]) -> bytes:
+    """``weights``: from `lagrange_coefficients`. Wrong shares give a wrong secret, so the caller has to check it."""
     value = sum(weight * int.from_bytes(share, "big") for weight, share in zip(weights, shares, strict=True))
     return (value % PRIME).to_bytes(SHARE_BYTES, "big")[-SECRET_BYTES:]

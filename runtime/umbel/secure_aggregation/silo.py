@@ -4,7 +4,8 @@ Secure aggregation protects a silo against the server, so the server must not be
 sum therefore come from the terms that the silo's administrator has approved. The silo also keeps a journal of the sums
 that it has helped to unmask, because two sums over the same model with different silos would reveal an update.
 
-Nothing that the server says is taken on trust. After an objection the silo is out of that sum, and says only that.
+Nothing that the server says is taken on trust. A failed check raises Objection. The silo then leaves that sum, and
+tells the server only that it is out.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.silo_sum import SiloSum
 from umbel.wire import umbel_pb2 as pb
 
-PIECE_BYTES = 60_000  # of words in one message; HTTP takes 64 KiB
+CHUNK_BYTES = 60_000  # of masked metrics in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
 START_AGAIN = "a second one could reveal the difference, so start a new job from the last model, with another seed"
-LISTED = (
+NO_CENSUS = (
     "the server or a silo runs Umbel 0.3 or older, so the server learns which metrics each silo has a value for; "
     "update that side"
 )
@@ -43,8 +44,9 @@ ANSWERS = pb.SumContext.ANSWERS
 Token = tuple[int, int, int]  # server epoch, round, attempt
 
 
-def token_of(of: pb.SumContext | pb.Task) -> Token:
-    return of.epoch, of.round, of.attempt
+def token_of(message: pb.SumContext | pb.Task) -> Token:
+    """Returns what identifies the attempt, and so matches a task with its sums."""
+    return message.epoch, message.round, message.attempt
 
 
 @dataclass
@@ -53,15 +55,16 @@ class PendingMetrics:
 
     token: Token
     subject: bytes
-    own: Reducer
+    reducer: Reducer
 
 
 @dataclass
 class OpenSum:
     """A secure sum in which the silo takes part at the moment.
 
-    ``sum``: None once this silo is out, so that the secrets are gone. ``answers``: the silo's answers, by the digest of
-    the server's step. ``steps``: the training steps behind the update.
+    ``sum``: the silo's keys and shares; None once it is out, so that the secrets are gone. ``answers``: the silo's
+    answers, by the digest of the server's step. ``steps``: the done and planned training steps behind the update.
+    ``metrics``: what the silo adds, if this is a sum of metrics.
     """
 
     id: bytes
@@ -69,7 +72,7 @@ class OpenSum:
     sum: SiloSum | None = None
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
     steps: list[int] = field(default_factory=list)
-    measured: PendingMetrics | None = None
+    metrics: PendingMetrics | None = None
     revealed: bool = False
     out: bool = False
 
@@ -82,9 +85,9 @@ class OpenSum:
 class MaskingSilo:
     """A silo's state in all secure sums of one job.
 
-    ``identity``: reads this silo's files. ``object_``: gets each objection and warning. ``sums``: the newest one of
-    each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries, and in
-    sums without a census although it pins its peers.
+    ``load_identity``: reads this silo's key, certificate and approved terms. ``report``: gets the message of each
+    objection and warning. ``sums``, ``pending_metrics``: the newest for each `SumContext.Kind`. ``old_encoding``: this
+    silo also takes part in sums without carries, and in sums without a census although it pins its peers.
     """
 
     def __init__(
@@ -92,129 +95,141 @@ class MaskingSilo:
         silo: str,
         job_uid: str,
         terms: JobTerms,
-        identity: Callable[[], Identity],
+        load_identity: Callable[[], Identity],
         journal: UnmaskingJournal,
-        object_: Callable[[str], None],
+        report: Callable[[str], None],
         *,
         old_encoding: bool = False,
     ) -> None:
         self.silo = silo
         self.terms = terms
         self.sums: dict[int, OpenSum] = {}
-        self.measured: dict[int, PendingMetrics] = {}
+        self.pending_metrics: dict[int, PendingMetrics] = {}
         self._uid = job_uid
-        self._identity = identity
+        self._load_identity = load_identity
         self._journal = journal
-        self._object = object_
+        self._report = report
         self._old_encoding = old_encoding
-        self._warned = False
+        self._warned_of_no_census = False
 
     def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
         """Returns what to send. A step that comes again, as on a new session, gets the same answer."""
         kind = step.WhichOneof("step")
-        held = next((open_sum for open_sum in self.sums.values() if open_sum.id == step.id), None)
-        out = [pb.SumStep(id=step.id, out=True)]
+        open_sum = next((candidate for candidate in self.sums.values() if candidate.id == step.id), None)
+        refusal = [pb.SumStep(id=step.id, out=True)]
         if kind == "out":
-            if held is not None:
-                held.leave()
+            if open_sum is not None:
+                open_sum.leave()
             return []
         digest = hashlib.sha256(step.SerializeToString(deterministic=True)).digest()
         try:
-            held = held or (self._open(step) if kind == "begin" else None)
-            if held is None or held.out:
-                return out
-            if digest not in held.answers:
-                held.answers[digest] = [pb.SumStep(id=step.id, **fields) for fields in self._answer(held, step)]
-            return held.answers[digest]
+            if open_sum is None and kind == "begin":
+                open_sum = self._register_sum(step)
+            if open_sum is None or open_sum.out:
+                return refusal
+            if digest not in open_sum.answers:
+                replies = [pb.SumStep(id=step.id, **fields) for fields in self._run_step(open_sum, step)]
+                open_sum.answers[digest] = replies
+            return open_sum.answers[digest]
         except Objection as objection:
-            self._object(str(objection))
-            if held is not None:
-                held.leave()
-            return out
+            self._report(str(objection))
+            if open_sum is not None:
+                open_sum.leave()
+            return refusal
 
-    def _open(self, step: pb.SumStep) -> OpenSum:
+    def _register_sum(self, step: pb.SumStep) -> OpenSum:
         try:
             context = pb.SumContext.FromString(step.begin)
         except DecodeError:
             raise Objection("the server's description of a sum cannot be read") from None
-        if hashlib.sha256(step.begin).digest() != step.id or context.kind not in pb.SumContext.Kind.values()[1:]:
+        known_kinds = pb.SumContext.Kind.values()[1:]  # the first value stands for a field that is not set
+        if hashlib.sha256(step.begin).digest() != step.id or context.kind not in known_kinds:
             raise Objection("the server's description of a sum is invalid")
-        held = OpenSum(step.id, context)
-        self.sums[context.kind] = held
-        return held
+        open_sum = OpenSum(step.id, context)
+        self.sums[context.kind] = open_sum
+        return open_sum
 
-    def _answer(self, held: OpenSum, step: pb.SumStep) -> Iterator[dict[str, Any]]:
+    def _run_step(self, open_sum: OpenSum, step: pb.SumStep) -> Iterator[dict[str, Any]]:
+        """Yields the fields of each SumStep with which the silo answers."""
         kind = step.WhichOneof("step")
-        current = held.sum
-        if current is None:
-            yield {"keys": self._begin(held, step.begin)}
+        silo_sum = open_sum.sum
+        if silo_sum is None:
+            yield {"keys": self._begin_sum(open_sum, step.begin)}
         elif kind == "all_keys":
-            shares = current.share(step.all_keys.of, self._census_entry(held))
-            self._check_encoding(current)
-            yield {"shares": pb.BySilo(of=shares), "census": current.census}
+            shares = silo_sum.share(step.all_keys.of, self._make_census_entry(open_sum))
+            self._check_encoding(silo_sum)
+            yield {"shares": pb.BySilo(of=shares), "census": silo_sum.census}
         elif kind == "your_shares":
-            current.open(step.your_shares.of, step.census)
-            if held.measured is not None:
-                if self.measured.get(held.context.kind) is held.measured:  # until now the sum could begin again
-                    del self.measured[held.context.kind]
-                yield from self._metrics(current, held.measured.own)
+            silo_sum.receive_shares(step.your_shares.of, step.census)
+            # Metrics are sent at once. An update or an answer goes through `mask` when it is ready.
+            if open_sum.metrics is not None:
+                # They stayed pending until now, because a dropout before this step makes the sum begin again.
+                if self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
+                    del self.pending_metrics[open_sum.context.kind]
+                yield from self._mask_metrics(silo_sum, open_sum.metrics.reducer)
         elif kind == "survivors":
-            signature = current.confirm(step.survivors.names)
-            self._entry(held, current)
+            signature = silo_sum.confirm(step.survivors.names)
+            self._check_survivors(open_sum, silo_sum)
             yield {"confirm": signature}
         elif kind == "signatures":
-            shares = current.reveal(step.signatures.of)
-            self._record(held, current)
-            held.revealed = True
+            shares = silo_sum.reveal(step.signatures.of)
+            # The journal comes first, so that no crash can make the silo forget a share that it has sent.
+            self._write_journal(open_sum, silo_sum)
+            open_sum.revealed = True
             yield {"reveal": pb.BySilo(of=shares)}
         else:
             raise Objection("the server has sent a step of the protocol in the wrong order")
 
-    def _begin(self, held: OpenSum, begin: bytes) -> pb.SignedKeys:
-        context = held.context
-        identity = self._identity()
-        self._check(context, identity.approved.terms)
+    def _begin_sum(self, open_sum: OpenSum, begin: bytes) -> pb.SignedKeys:
+        """Checks the context, creates this sum's secrets, and returns their public keys."""
+        context = open_sum.context
+        identity = self._load_identity()
+        self._check_context(context, identity.approved.terms)
         if context.kind not in (UPDATES, ANSWERS):
-            held.measured = self.measured.get(context.kind)
-            if held.measured is None or (held.measured.token, held.measured.subject) != (
-                token_of(context),
-                context.subject,
-            ):
+            metrics = open_sum.metrics = self.pending_metrics.get(context.kind)
+            if metrics is None or metrics.token != token_of(context) or metrics.subject != context.subject:
                 raise Objection("this process has not measured the metrics of this sum, as after a restart")
-        opened = SiloSum(self.silo, begin, identity)
+        open_sum.sum = SiloSum(self.silo, begin, identity)
         earlier = self._journal.find(context)
-        held.sum = opened
-        if earlier is not None and earlier.round == context.round and not earlier.fits(context):
+        if earlier is not None and earlier.round == context.round and not earlier.has_same_weights(context):
             raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {START_AGAIN}")
-        shapes = self._list(held.measured.own, identity) if held.measured and not context.census else []
-        return held.sum.advertise(shapes, sorted(earlier.survivors) if earlier else [])
+        shapes = []
+        if open_sum.metrics and not context.census:
+            shapes = self._list_metrics_unmasked(open_sum.metrics.reducer, identity)
+        return open_sum.sum.advertise(shapes, sorted(earlier.survivors) if earlier else [])
 
-    def _census_entry(self, held: OpenSum) -> Words | None:
-        if held.measured is None or not held.context.census:
+    def _make_census_entry(self, open_sum: OpenSum) -> Words | None:
+        if open_sum.metrics is None or not open_sum.context.census:
             return None
-        return census.entry_of(census.shapes_of(held.measured.own), self.terms.sent_metrics)
+        return census.encode_entry(census.describe_metrics(open_sum.metrics.reducer), self.terms.sent_metrics)
 
-    def _list(self, own: Reducer, identity: Identity) -> list[pb.MetricShape]:
-        """Returns the unmasked list that older versions need. A server could pretend to be old, so a silo that guards
-        against a modified server by pins does not believe it."""
+    def _list_metrics_unmasked(self, metrics: Reducer, identity: Identity) -> list[pb.MetricShape]:
+        """Returns the names, kinds and sizes that older releases need in place of a census."""
+        # A silo pins its peers because it does not trust the server, which might only pretend to be old.
         if identity.approved.peers is not None and not self._old_encoding:
-            raise Objection(f"no metrics are sent: {LISTED}, or accept this with policy.privacy.allowOldEncoding")
-        if not self._warned:
-            self._warned = True
-            self._object(LISTED)
-        return census.shapes_of(own)
+            raise Objection(f"no metrics are sent: {NO_CENSUS}, or accept this with policy.privacy.allowOldEncoding")
+        if not self._warned_of_no_census:
+            self._warned_of_no_census = True
+            self._report(NO_CENSUS)
+        return census.describe_metrics(metrics)
 
-    def _check(self, context: pb.SumContext, now_approved: JobTerms) -> None:
+    def _check_context(self, context: pb.SumContext, now_approved: JobTerms) -> None:
+        """Raises Objection unless the sum follows the approved terms, and these terms are secure.
+
+        ``now_approved``: the terms in the silo's file, which may have changed since this process started.
+        """
         terms = self.terms
-        roster = len(self.terms.silos)
+        silo_count = len(terms.silos)
+        # The sums of spec.prepare run as a program, under terms that are derived from those of the training.
         if now_approved.preparing_silos and terms.program:
             now_approved = now_approved.of_preparation()
         if now_approved != terms or context.job_uid != self._uid:
             raise Objection("the sum belongs to another job, or to other terms than this process has started with")
         everyone = terms.secure_aggregation == "Everyone" or context.kind == ANSWERS
-        least = roster if everyone else max(LEAST_THRESHOLD, roster // 2 + 1, terms.min_cohort)
-        if roster < LEAST_THRESHOLD or context.threshold != terms.threshold or terms.threshold < least:
-            raise Objection(f"a sum of {context.threshold} among {roster} silos is not approved, or not secure")
+        # Without a majority, two separate groups could each confirm their own list of survivors.
+        min_threshold = silo_count if everyone else max(LEAST_THRESHOLD, silo_count // 2 + 1, terms.min_cohort)
+        if silo_count < LEAST_THRESHOLD or context.threshold != terms.threshold or terms.threshold < min_threshold:
+            raise Objection(f"a sum of {context.threshold} among {silo_count} silos is not approved, or not secure")
         if terms.secure_aggregation == "Everyone" and strategies.has(terms.strategy, Trait.TRAINING_LOSS):
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
         if terms.weights is not None and (everyone or not terms.silos.keys() <= terms.weights.keys()):
@@ -226,60 +241,69 @@ class MaskingSilo:
         ):
             raise Objection("the cohort has a number of examples that no silo may declare")
 
-    def _check_encoding(self, current: SiloSum) -> None:
-        if not current.has_carries and not self._old_encoding:
-            older = ", ".join(sorted(silo for silo, keys in current.keys.items() if not keys.carries))
-            raise Objection(f"{older if current.context.carries else 'the server'}: {OLD_ENCODING}")
+    def _check_encoding(self, silo_sum: SiloSum) -> None:
+        if not silo_sum.has_carries and not self._old_encoding:
+            old_silos = ", ".join(sorted(silo for silo, keys in silo_sum.keys.items() if not keys.carries))
+            raise Objection(f"{old_silos if silo_sum.context.carries else 'the server'}: {OLD_ENCODING}")
 
-    def _metrics(self, current: SiloSum, own: Reducer) -> Iterator[dict[str, Any]]:
+    def _mask_metrics(self, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
+        """Yields the masked vector in chunks, as the fields of SumSteps."""
         terms = self.terms
-        entries = current.census.values() if current.context.census else None
-        layout = MetricWords(current.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
-        long = layout.long_numbers() if current.has_carries else []
-        data = b"".join(block.tobytes() for block in masks.masked([layout.encode(own)], current.take_masks(), long))
-        for offset in range(0, len(data), PIECE_BYTES):
-            yield {"words": pb.Words(offset=offset, data=data[offset : offset + PIECE_BYTES])}
+        entries = silo_sum.census.values() if silo_sum.context.census else None
+        layout = MetricWords(silo_sum.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
+        long_numbers = layout.long_numbers() if silo_sum.has_carries else []
+        blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), long_numbers)
+        data = b"".join(block.tobytes() for block in blocks)
+        for offset in range(0, len(data), CHUNK_BYTES):
+            yield {"words": pb.Words(offset=offset, data=data[offset : offset + CHUNK_BYTES])}
 
-    def _entry(self, held: OpenSum, current: SiloSum) -> JournalEntry:
-        """Raises Objection if this sum must not be unmasked."""
-        entry = JournalEntry.of(held.context, current.survivors, held.steps)
-        earlier = self._journal.find(held.context)
+    def _check_survivors(self, open_sum: OpenSum, silo_sum: SiloSum) -> JournalEntry:
+        """Raises Objection if the sum of these survivors must not be unmasked. Returns its entry for the journal."""
+        entry = JournalEntry.of(open_sum.context, silo_sum.survivors, open_sum.steps)
+        earlier = self._journal.find(open_sum.context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
-        if held.context.kind == UPDATES and sum(entry.survivors.values()) < self.terms.min_examples:
+        if open_sum.context.kind == UPDATES and sum(entry.survivors.values()) < self.terms.min_examples:
             raise Objection("the survivors have fewer examples than spec.privacy.minExamples")
         return entry
 
-    def _record(self, held: OpenSum, current: SiloSum) -> None:
-        """A sum of answers has every silo, so it cannot be repeated with others."""
+    def _write_journal(self, open_sum: OpenSum, silo_sum: SiloSum) -> None:
         try:
-            if held.context.kind != ANSWERS:
-                self._journal.write(held.context, self._entry(held, current))
+            # A sum of answers has every silo, so it cannot be repeated with others.
+            if open_sum.context.kind != ANSWERS:
+                self._journal.write(open_sum.context, self._check_survivors(open_sum, silo_sum))
         except OSError as error:
             raise Objection(f"the journal of sums cannot be written: {error.strerror}") from None
 
-    # ---- for the work that is summed
+    # ---- for the tasks whose results are summed
 
     def find(self, kind: int, token: Token) -> OpenSum | None:
-        held = self.sums.get(kind)
-        return held if held is not None and token_of(held.context) == token else None
+        open_sum = self.sums.get(kind)
+        return open_sum if open_sum is not None and token_of(open_sum.context) == token else None
 
-    def steps_before(self, held: OpenSum) -> list[int] | None:
-        """Returns the done and planned steps with which this round has to be repeated; None if it is free."""
-        earlier = self._journal.find(held.context)
-        return earlier.steps if earlier and earlier.round == held.context.round else None
+    def find_required_steps(self, open_sum: OpenSum) -> list[int] | None:
+        """If this round was unmasked before, returns the done and planned steps that the training has to repeat."""
+        earlier = self._journal.find(open_sum.context)
+        return earlier.steps if earlier and earlier.round == open_sum.context.round else None
 
     def mask(
-        self, held: OpenSum, subject: bytes, blocks: Callable[[], Iterator[Words]], long: Sequence[LongNumbers] = ()
+        self,
+        open_sum: OpenSum,
+        subject: bytes,
+        blocks: Callable[[], Iterator[Words]],
+        long_numbers: Sequence[LongNumbers] = (),
     ) -> Callable[[], Iterator[Words]]:
-        """Returns what yields the masked vector, as often as an upload needs it. ``subject``: the SHA-256 of what this
-        silo has worked on. ``long``: the vector's long numbers. Raises Objection."""
-        if held.sum is None:
+        """Returns a function that yields the masked vector in blocks. An upload calls it again for each retry.
+
+        ``subject``: the SHA-256 of the model or question that this silo got. ``blocks``: yields the plain vector, the
+        same at each call. Raises Objection.
+        """
+        if open_sum.sum is None:
             raise Objection("this silo is out of the sum")
-        if subject != held.context.subject:
+        if subject != open_sum.context.subject:
             raise Objection("this silo got another model or question than the one that all silos have signed")
-        if self.steps_before(held) not in (None, held.steps):
+        if self.find_required_steps(open_sum) not in (None, open_sum.steps):
             raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
-        taken = held.sum.take_masks()
-        carried = long if held.sum.has_carries else ()
-        return lambda: masks.masked(blocks(), taken, carried)
+        silo_masks = open_sum.sum.take_masks()
+        numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()
+        return lambda: masks.mask_blocks(blocks(), silo_masks, numbers_to_carry)

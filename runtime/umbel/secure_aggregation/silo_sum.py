@@ -1,13 +1,20 @@
 """A silo's part in one secure sum. Its secrets are new for each sum, and only in this object.
 
 Each method is one step, takes what the server has sent, and raises Objection if that could reveal this silo's vector.
+They are the five rounds of Bonawitz et al.:
+
+    advertise                     AdvertiseKeys
+    share                         ShareKeys
+    receive_shares, take_masks    MaskedInputCollection
+    confirm                       ConsistencyCheck
+    reveal                        Unmasking
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
 from cryptography.exceptions import InvalidTag
@@ -24,13 +31,15 @@ from umbel.wire import umbel_pb2 as pb
 NONCE = bytes(12)  # each sealing key is used once
 
 
-def points_of(context: pb.SumContext) -> dict[str, int]:
-    return {silo: place for place, silo in enumerate(sorted(context.cohort), 1)}
+def assign_share_points(context: pb.SumContext) -> dict[str, int]:
+    """Returns the point at which each silo gets its Shamir shares."""
+    return {silo: point for point, silo in enumerate(sorted(context.cohort), 1)}
 
 
-def roll_of(begin: bytes, everybody: Mapping[str, pb.SignedKeys]) -> bytes:
-    """Every later key and signature depends on this digest, so silos with different lists cannot work together."""
-    entries = (part for silo in sorted(everybody) for part in (silo, everybody[silo].keys))
+def compute_roll(begin: bytes, all_keys: Mapping[str, pb.SignedKeys]) -> bytes:
+    """Returns the digest of the serialized context and of all silos' keys. Every later key and signature depends on
+    it, so silos that got different lists cannot work together."""
+    entries = (part for silo in sorted(all_keys) for part in (silo, all_keys[silo].keys))
     return hashlib.sha256(framed(begin, *entries)).digest()
 
 
@@ -44,7 +53,8 @@ class SiloSum:
     """A silo's keys and shares in one secure sum.
 
     ``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
-    ``census``: the masked entries by silo; its own after `share`, and all after `open`. ``survivors``: after `confirm`.
+    ``census``: the masked entries by silo; its own after `share`, and all after `receive_shares`. ``survivors``:
+    set by `confirm`.
     """
 
     def __init__(self, silo: str, begin: bytes, identity: Identity) -> None:
@@ -60,85 +70,104 @@ class SiloSum:
         self._seal_key = X25519PrivateKey.generate()
         self._advertised = b""
         self._roll = b""
-        self._signers: dict[str, Any] = {}
-        self._sealing: dict[str, bytes] = {}  # the secret that is shared with each peer
-        self._held: dict[str, bytes] = {}  # by owner: the share of its seed, and then that of its mask key
-        self._masks: list[masks.Signed] = []
-        self._used = False
+        self._verifying_keys: dict[str, Any] = {}  # the public key of each silo's certificate
+        self._seal_secrets: dict[str, bytes] = {}  # by peer: the Diffie-Hellman secret of the two seal keys
+        self._shares: dict[str, bytes] = {}  # by owner: the share of its seed, and then that of its mask key
+        self._masks: list[masks.Mask] = []
+        self._masks_taken = False
 
-    def advertise(self, metrics: Sequence[pb.MetricShape] = (), bound: Sequence[str] = ()) -> pb.SignedKeys:
+    def advertise(self, metrics: Sequence[pb.MetricShape] = (), earlier_survivors: Sequence[str] = ()) -> pb.SignedKeys:
+        """Returns this silo's public keys, signed. ``metrics``: only for a sum of metrics without a census.
+        ``earlier_survivors``: those of a sum over the same model, if the journal has one."""
         self._advertised = pb.SiloKeys(
             mask_key=self._mask_key.public_key().public_bytes_raw(),
             seal_key=self._seal_key.public_key().public_bytes_raw(),
             seed_digest=hashlib.sha256(self._seed).digest(),
             metrics=metrics,
-            bound=bound,
+            bound=earlier_survivors,
             carries=True,
         ).SerializeToString()
-        return self._identity.signed(self._advertised, self._statement(self._silo, self._advertised))
+        return self._identity.sign_keys(self._advertised, self._keys_statement(self._silo, self._advertised))
 
-    def _statement(self, silo: str, keys: bytes) -> bytes:
+    def _keys_statement(self, silo: str, keys: bytes) -> bytes:
+        """Returns what a silo signs. Its signature verifies only if it has the same context and terms as this one."""
         return framed("umbel keys 1", self._begin, self._identity.approved.terms.digest, silo, keys)
 
-    def share(self, everybody: Mapping[str, pb.SignedKeys], entry: Words | None = None) -> dict[str, bytes]:
-        """Returns the shares of both secrets, sealed for each peer. ``entry``: this silo's in the census. It is masked,
-        and the seals vouch for it."""
-        self._require(not self._roll and self._silo in everybody, "the list of keys came twice, or without this silo")
-        self._require_enough(list(everybody), self.context.cohort, "keys")
+    def share(self, all_keys: Mapping[str, pb.SignedKeys], census_entry: Words | None = None) -> dict[str, bytes]:
+        """Returns the shares of the seed and the mask key, encrypted for each peer. Masks ``census_entry`` in place."""
+        self._require(not self._roll and self._silo in all_keys, "the list of keys came twice, or without this silo")
+        self._require_enough(list(all_keys), self.context.cohort, "keys")
         self._require(
-            everybody[self._silo].keys == self._advertised,
+            all_keys[self._silo].keys == self._advertised,
             "the sum has other keys for this silo, as it does after a restart",
         )
-        for silo, shown in everybody.items():
-            self._take_keys(silo, shown)
-        self._roll = roll_of(self._begin, everybody)
-        silos = sorted(everybody)
-        points = points_of(self.context)
-        seeds, keys = (
-            shamir.split(secret, self.context.threshold, [points[peer] for peer in silos])
-            for secret in (self._seed, self._mask_key.private_bytes_raw())
-        )
-        shares = {silo: seed + key for silo, seed, key in zip(silos, seeds, keys, strict=True)}
-        self._held[self._silo] = shares.pop(self._silo)
-        if entry is not None:
-            pairs = (masks.census_mask(self._silo, peer, self._sealing[peer], self._roll) for peer in shares)
-            masks.MaskStreams(pairs).apply(entry)
-            self.census[self._silo] = entry.tobytes()
-        vouched = self.census.get(self._silo)
-        return {peer: self._cipher(self._silo, peer).encrypt(NONCE, share, vouched) for peer, share in shares.items()}
+        for silo, signed_keys in all_keys.items():
+            self._verify_and_store_keys(silo, signed_keys)
+        self._roll = compute_roll(self._begin, all_keys)
+        shares = self._split_secrets(sorted(all_keys))
+        self._shares[self._silo] = shares.pop(self._silo)
+        if census_entry is not None:
+            census_masks = (
+                masks.derive_census_mask(self._silo, peer, self._seal_secrets[peer], self._roll) for peer in shares
+            )
+            masks.MaskStreams(census_masks).apply(census_entry)
+            self.census[self._silo] = census_entry.tobytes()
+        # If the server changes the census entry on its way, the peers cannot decrypt their shares.
+        associated_data = self.census.get(self._silo)
+        return {
+            peer: self._make_cipher(self._silo, peer).encrypt(NONCE, share, associated_data)
+            for peer, share in shares.items()
+        }
 
-    def _take_keys(self, silo: str, shown: pb.SignedKeys) -> None:
-        identity = self._identity
-        own = silo == self._silo
-        self._signers[silo] = identity.key.public_key() if own else identity.key_of(silo, shown, self.context.job_uid)
-        signed = verify(self._signers[silo], shown.signature, self._statement(silo, shown.keys))
-        self._require(signed, f"{silo} has signed another model, cohort or terms than this silo has")
+    def _split_secrets(self, silos: Sequence[str]) -> dict[str, bytes]:
+        """Returns for each silo its share of the seed, followed by its share of the mask key."""
+        points_by_silo = assign_share_points(self.context)
+        points = [points_by_silo[silo] for silo in silos]
+        seed_shares = shamir.split(self._seed, self.context.threshold, points)
+        key_shares = shamir.split(self._mask_key.private_bytes_raw(), self.context.threshold, points)
+        return {silo: seed + key for silo, seed, key in zip(silos, seed_shares, key_shares, strict=True)}
+
+    def _verify_and_store_keys(self, silo: str, signed_keys: pb.SignedKeys) -> None:
+        if silo == self._silo:
+            self._verifying_keys[silo] = self._identity.key.public_key()
+        else:
+            self._verifying_keys[silo] = self._identity.authenticate_peer(silo, signed_keys, self.context.job_uid)
+        statement = self._keys_statement(silo, signed_keys.keys)
+        is_signed = verify(self._verifying_keys[silo], signed_keys.signature, statement)
+        self._require(is_signed, f"{silo} has signed another model, cohort or terms than this silo has")
         try:
-            self.keys[silo] = pb.SiloKeys.FromString(shown.keys)
-            self._sealing[silo] = self._seal_key.exchange(X25519PublicKey.from_public_bytes(self.keys[silo].seal_key))
+            self.keys[silo] = pb.SiloKeys.FromString(signed_keys.keys)
+            their_seal_key = X25519PublicKey.from_public_bytes(self.keys[silo].seal_key)
+            self._seal_secrets[silo] = self._seal_key.exchange(their_seal_key)
         except (DecodeError, ValueError):
             raise Objection(f"the keys of {silo} are invalid") from None
 
-    def _cipher(self, sender: str, receiver: str) -> AESGCM:
-        shared = self._sealing[receiver if sender == self._silo else sender]
-        return AESGCM(masks.derive(shared, "umbel shares 1", self._roll, sender, receiver))
+    def _make_cipher(self, sender: str, receiver: str) -> AESGCM:
+        peer = receiver if sender == self._silo else sender
+        return AESGCM(masks.derive_key(self._seal_secrets[peer], "umbel shares 1", self._roll, sender, receiver))
 
-    def open(self, sealed: Mapping[str, bytes], census: Mapping[str, bytes]) -> None:
-        """Takes the peers' shares and entries. This silo masks with exactly those peers."""
+    def receive_shares(self, sealed: Mapping[str, bytes], census: Mapping[str, bytes]) -> None:
+        """Decrypts the peers' shares, stores their census entries, and derives this silo's masks.
+
+        Only these peers get a pair mask: without shares, it could not be removed if the peer dropped out.
+        """
         self._require(bool(self._roll) and not self._masks, "the shares came twice, or before the keys")
         self._require_enough([self._silo, *sealed], self.keys, "shares")
-        own = self.census.get(self._silo)
-        if own:
-            self.census |= {peer: census[peer] for peer in sealed if len(census.get(peer, b"")) == len(own)}
+        own_entry = self.census.get(self._silo)
+        if own_entry:
+            # The masks of the census cancel only with the entry of every silo that has sent keys.
+            self.census |= {peer: census[peer] for peer in sealed if len(census.get(peer, b"")) == len(own_entry)}
             self._require(self.census.keys() == self.keys.keys(), "the census of the metrics lacks a silo's entry")
-        made = [masks.own_mask(self._seed, self._roll)]
-        for peer, box in sealed.items():
+        all_masks = [masks.derive_own_mask(self._seed, self._roll)]
+        for peer, ciphertext in sealed.items():
             try:
-                self._held[peer] = self._cipher(peer, self._silo).decrypt(NONCE, box, self.census.get(peer))
-                made.append(masks.pair_mask(self._silo, self._mask_key, peer, self.keys[peer].mask_key, self._roll))
+                cipher = self._make_cipher(peer, self._silo)
+                self._shares[peer] = cipher.decrypt(NONCE, ciphertext, self.census.get(peer))
+                peer_key = self.keys[peer].mask_key
+                all_masks.append(masks.derive_pair_mask(self._silo, self._mask_key, peer, peer_key, self._roll))
             except (InvalidTag, ValueError):
                 raise Objection(f"the shares of {peer} are not for this list of keys") from None
-        self._masks = made
+        self._masks = all_masks
 
     @property
     def has_carries(self) -> bool:
@@ -148,39 +177,47 @@ class SiloSum:
     def has_masks(self) -> bool:
         return bool(self._masks)
 
-    def take_masks(self) -> list[masks.Signed]:
+    def take_masks(self) -> list[masks.Mask]:
         """Two different vectors under the same masks would reveal their difference, so this works once."""
-        self._require(self.has_masks and not self._used, "this sum's masks were used already")
-        self._used = True
+        self._require(self.has_masks and not self._masks_taken, "this sum's masks were used already")
+        self._masks_taken = True
         return self._masks
 
     def confirm(self, survivors: Sequence[str]) -> bytes:
         """Returns this silo's signature on the one list of survivors that it accepts."""
-        self._require(self._used and not self.survivors, "a second list of survivors came, or one before the upload")
+        self._require(
+            self._masks_taken and not self.survivors, "a second list of survivors came, or one before the upload"
+        )
         self._require(self._silo in survivors, "this silo is not among the survivors")
-        self._require_enough(survivors, self._held, "survivors")
+        self._require_enough(survivors, self._shares, "survivors")
         self.survivors = sorted(survivors)
-        return self._identity.sign(self._verdict())
+        return self._identity.sign(self._survivors_statement())
 
-    def _verdict(self) -> bytes:
-        return framed("umbel survivors 1", self._roll, framed(*sorted(self._held)), framed(*self.survivors))
+    def _survivors_statement(self) -> bytes:
+        return framed("umbel survivors 1", self._roll, framed(*sorted(self._shares)), framed(*self.survivors))
 
     def reveal(self, signatures: Mapping[str, bytes]) -> dict[str, bytes]:
         """Returns shares of the survivors' seeds and of the others' mask keys, and never both for one silo."""
+        # With both secrets of a silo, the server could unmask its vector. It could get them by calling that silo a
+        # survivor here and a dropout elsewhere. But the threshold is a majority, and each silo signs only one list.
         self._require_enough(list(signatures), self.survivors, "signatures")
         for silo, signature in signatures.items():
-            agrees = verify(self._signers[silo], signature, self._verdict())
+            agrees = verify(self._verifying_keys[silo], signature, self._survivors_statement())
             self._require(agrees, f"{silo} has confirmed other survivors than this silo")
-        cut = shamir.SHARE_BYTES
-        return {silo: both[:cut] if silo in self.survivors else both[cut:] for silo, both in self._held.items()}
+        revealed = {}
+        for silo, shares in self._shares.items():
+            seed_share, key_share = shares[: shamir.SHARE_BYTES], shares[shamir.SHARE_BYTES :]
+            revealed[silo] = seed_share if silo in self.survivors else key_share
+        return revealed
 
-    def _require_enough(self, silos: Sequence[str], known: Any, what: str) -> None:
+    def _require_enough(self, silos: Sequence[str], known: Container[str], what: str) -> None:
+        """Requires a threshold of different silos, all among those ``known`` from the step before."""
         distinct = len(set(silos)) == len(silos) and all(silo in known for silo in silos)
         self._require(distinct, f"the list of {what} names a silo twice, or one that has no part in this sum")
         enough = len(silos) >= self.context.threshold
         self._require(enough, f"the list of {what} has {len(silos)} silos, and a sum needs {self.context.threshold}")
 
     @staticmethod
-    def _require(holds: bool, otherwise: str) -> None:
-        if not holds:
-            raise Objection(otherwise)
+    def _require(condition: bool, message: str) -> None:
+        if not condition:
+            raise Objection(message)

@@ -17,69 +17,83 @@ from umbel.wire.evaluations import metrics_of
 
 MASKED = "masked"  # the codec in the header of a masked update
 
+# The only fields that are copied into what the server gets.
+PLAIN_EVALUATION_FIELDS = ("job_uid", "round", "attempt", "epoch", "columns")
+PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", "closing", "lost_rounds")
 
-def masked_update(
+
+def mask_update(
     silo: MaskingSilo,
-    held: OpenSum,
+    open_sum: OpenSum,
     task: pb.Task,
     header: pb.UpdateHeader,
     *,
     job: JoinedJob,
-    model: bytes,
-    examples: Collection[int],
+    model_digest: bytes,
+    declared_examples: Collection[int],
     stopped: bool,
     frames: Frames,
 ) -> tuple[pb.UpdateHeader, Callable[[], Iterator[Words]]]:
-    """Returns a header that says nothing of the training, and the words. ``model``: its SHA-256. ``examples``: the
-    numbers that this silo has declared. ``stopped``: the training was told to end early. Raises Objection."""
-    context = held.context
+    """Returns a header without steps and metrics, and a function that yields the masked update. The metrics are kept
+    for their own sum.
+
+    ``declared_examples``: the numbers that this silo has declared lately. ``stopped``: the training was told to end
+    early. Raises Objection.
+    """
+    context = open_sum.context
     query = job.query
-    _check(silo, task)
-    told = (dict(task.strategy_parameters), task.rounds, layout_digest(job.algorithm, query))
-    if told != (dict(context.parameters), context.rounds, context.layout):
+    _check_strategy(silo, task)
+    # The task went to this silo alone, while all silos have signed the context. With other settings for one silo, a
+    # server could make its update stand out of the sum.
+    task_settings = (dict(task.strategy_parameters), task.rounds, layout_digest(job.algorithm, query))
+    if task_settings != (dict(context.parameters), context.rounds, context.layout):
         raise Objection("this silo got other settings or layouts than those that all silos have signed")
     if job.algorithm and dict(job.parameters) != dict(context.parameters):
         raise Objection("this silo's algorithm has other parameters than those that all silos have signed")
-    if context.cohort[silo.silo] not in examples:
+    if context.cohort[silo.silo] not in declared_examples:
         raise Objection("the server gives this silo a weight that it has not declared")
     if query.down.half_precision and silo.terms.weighting != "Uniform":
         raise Objection("a sum of half-precision updates with unequal weights could reveal the single updates")
-    if held.sum is not None and not held.sum.has_carries and has_buffers(query):
+    if open_sum.sum is not None and not open_sum.sum.has_carries and has_buffers(query):
         raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
-    held.steps = [header.steps_done, header.steps_planned]
-    if stopped and not header.steps_done:  # nothing says how far it came, so no later training counts as the same
-        held.steps.append(1)
-    blocks = silo.mask(held, model, words.blocks, words.long_numbers)
-    metrics = {
-        name: number for name, number in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)
-    }
-    _keep(silo, pb.SumContext.TRAINING_METRICS, task, model, context.cohort[silo.silo], metrics)
-    kept = ("job_uid", "round", "attempt", "epoch", "receipt", "resumed", "closing", "lost_rounds", "columns")
-    named = {name: getattr(header, name) for name in kept}
-    return pb.UpdateHeader(**named, length=8 * words.length, codec=MASKED), blocks
+    open_sum.steps = [header.steps_done, header.steps_planned]
+    # Nothing says how far such a training came. A third element keeps a later, full one from matching in the journal.
+    if stopped and not header.steps_done:
+        open_sum.steps.append(1)
+    blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)
+    metrics = dict(header.scalars)
+    if task.training_loss:
+        metrics.pop(TRAINING_LOSS, None)  # it was measured for the strategy, and is no metric of the job
+    _store_metrics(silo, pb.SumContext.TRAINING_METRICS, task, model_digest, context.cohort[silo.silo], metrics)
+    fields = {name: getattr(header, name) for name in PLAIN_UPDATE_FIELDS}
+    return pb.UpdateHeader(**fields, length=8 * words.length, codec=MASKED), blocks
 
 
-def masked_evaluation(silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, model: bytes) -> pb.Evaluation:
+def mask_evaluation(silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, model_digest: bytes) -> pb.Evaluation:
     """Returns a report that says only that this silo has evaluated, and on which columns. Raises Objection."""
-    _check(silo, task)
+    _check_strategy(silo, task)
     if report.num_examples > silo.terms.max_examples:
         raise UnfitUpdate("BAD_EXAMPLES")
-    _keep(
-        silo, pb.SumContext.EVALUATION_METRICS, task, model, report.num_examples, metrics_of(report, silo.terms.metrics)
-    )
-    named = {name: getattr(report, name) for name in ("job_uid", "round", "attempt", "epoch", "columns")}
-    return pb.Evaluation(**named, num_examples=1)
+    metrics = metrics_of(report, silo.terms.metrics)
+    _store_metrics(silo, pb.SumContext.EVALUATION_METRICS, task, model_digest, report.num_examples, metrics)
+    fields = {name: getattr(report, name) for name in PLAIN_EVALUATION_FIELDS}
+    return pb.Evaluation(**fields, num_examples=1)  # the real number is in the sum of metrics
 
 
-def _check(silo: MaskingSilo, task: pb.Task) -> None:
+def _check_strategy(silo: MaskingSilo, task: pb.Task) -> None:
     terms = silo.terms
     if task.strategy != terms.strategy or not terms.parameters.items() <= dict(task.strategy_parameters).items():
         raise Objection("the task has another strategy, or other parameters, than this silo has approved")
 
 
-def _keep(silo: MaskingSilo, kind: int, task: pb.Task, model: bytes, examples: int, of: Mapping[str, float]) -> None:
+def _store_metrics(
+    silo: MaskingSilo, kind: int, task: pb.Task, model_digest: bytes, examples: int, metrics: Mapping[str, float]
+) -> None:
+    """Keeps the metrics until the server begins their sum."""
     terms = silo.terms
-    own = Reducer(dict.fromkeys(terms.sent_metrics, (-math.inf, math.inf)) if terms.noise else terms.ranges)
-    own.add(examples, of)
-    silo.measured[kind] = PendingMetrics(token_of(task), model, own)
+    # The silo clips its values, since the server cannot. Noisy values are clipped only after they are pooled.
+    ranges = dict.fromkeys(terms.sent_metrics, (-math.inf, math.inf)) if terms.noise else terms.ranges
+    reducer = Reducer(ranges)
+    reducer.add(examples, metrics)
+    silo.pending_metrics[kind] = PendingMetrics(token_of(task), model_digest, reducer)

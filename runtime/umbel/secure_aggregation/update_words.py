@@ -1,7 +1,12 @@
-"""An update as words: the silo weighs and rounds it as the server otherwise would, and the server only adds.
+"""Encodes an update as 64-bit words. The silo checks, weights and rounds it as the server otherwise would, so that the
+server only adds. The vector has, in this order:
 
-The words are those of the algorithm's vectors, then those of the update (both: see `Accumulator.encode`), then whether
-the work was partial, its planned steps, whether there was a plan, and the numbers that the strategy sums.
+    the algorithm's vectors   if it has any, such as SCAFFOLD's control variate; see `Accumulator.encode`
+    the update                encoded in the same way
+    three counts              1 if the work was partial, the planned steps, and 1 if these were known
+    the strategy's sums       an exact number for each name in `Strategy.summed`
+
+In a ``fine`` round the silos' weights are very unequal, and each trained value has a second word for more precision.
 """
 
 from __future__ import annotations
@@ -36,8 +41,8 @@ from umbel.wire import umbel_pb2 as pb
 if TYPE_CHECKING:
     from umbel.secure_aggregation.model import MaskedModel
 
-COUNTS = 3
-MOST_STEPS = 2**48
+COUNTS = 3  # the words between the update and the strategy's sums
+MAX_PLANNED_STEPS = 2**48  # so that their sum cannot overflow
 
 Frames = Callable[[], Iterable[memoryview]]
 
@@ -51,17 +56,18 @@ class UnfitUpdate(Objection):
 
 
 def layout_digest(algorithm: str, query: Query) -> bytes:
-    lines = (f"{t.name} {t.dtype} {'x'.join(map(str, t.shape))} {int(t.buffer)}\n" for t in query.reply.tensors)
-    model = (f"{t.name} {t.dtype} {t.offset}\n" for t in query.broadcast.tensors)
-    return hashlib.sha256("".join((f"{algorithm}\n", *lines, *model)).encode()).digest()
+    """Returns the digest by which the silos make sure that all get and send the same tensors."""
+    reply = (f"{t.name} {t.dtype} {'x'.join(map(str, t.shape))} {int(t.buffer)}\n" for t in query.reply.tensors)
+    broadcast = (f"{t.name} {t.dtype} {t.offset}\n" for t in query.broadcast.tensors)
+    return hashlib.sha256("".join((f"{algorithm}\n", *reply, *broadcast)).encode()).digest()
 
 
-def start_of(context: pb.SumContext, weights: Mapping[str, int] | None) -> RoundStart:
-    """``weights``: spec.strategy.weights."""
+def make_round_start(context: pb.SumContext, weights: Mapping[str, int] | None) -> RoundStart:
+    """Returns the same `RoundStart` as the server's strategy has. ``weights``: spec.strategy.weights."""
     return RoundStart.of(context.round, weighted(context.cohort, weights), context.planned_steps)
 
 
-def length_of(query: Query, strategy: Strategy, *, fine: bool) -> int:
+def count_words(query: Query, strategy: Strategy, *, fine: bool) -> int:
     """Returns the number of words in a masked update, with the checksum."""
     values = sum(Accumulator.words_in(layout, fine=fine) for layout in _layouts(query))
     return values + COUNTS + exact.LIMBS * len(strategy.summed) + 1
@@ -76,29 +82,35 @@ def has_buffers(query: Query) -> bool:
     return any(not region.trained for layout in _layouts(query) for region in layout.regions)
 
 
-def long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNumbers]:
+def locate_long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNumbers]:
     """Returns where an update has numbers of several words."""
     runs = []
     start = 0
-    for region in (region for layout in _layouts(query) for region in layout.regions):
-        limbs, bits = (1 + fine, REST_BITS) if region.trained else (len(positions_of(region.dtype)), BITS)
-        if limbs > 1:
-            runs.append(LongNumbers(start, region.count, limbs, bits, LimbOrder.HIGHEST_FIRST))
-        start += region.count * limbs
-    return [*runs, exact.run_of(start + COUNTS, len(strategy.summed))]
+    for layout in _layouts(query):
+        for region in layout.regions:
+            if region.trained:
+                limbs = 2 if fine else 1
+                bits = REST_BITS
+            else:
+                limbs = len(positions_of(region.dtype))
+                bits = BITS
+            if limbs > 1:
+                runs.append(LongNumbers(start, region.count, limbs, bits, LimbOrder.HIGHEST_FIRST))
+            start += region.count * limbs
+    return [*runs, exact.describe_run(start + COUNTS, len(strategy.summed))]
 
 
-def take_total(model: MaskedModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
+def load_unmasked_sum(model: MaskedModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
     """Gives the unmasked sum to the model. ``cohort``: the survivors with their examples. Returns None if honest silos
     cannot have sent it."""
-    signed = total[:-1].view(np.int64)
+    words = total[:-1].view(np.int64)  # without the checksum
     names = model.strategy.summed
-    split = len(signed) - COUNTS - exact.LIMBS * len(names)
-    partial, planned, planning, *limbs = signed[split:].tolist()
-    sums = {name: exact.number_of(limbs[n * exact.LIMBS : (n + 1) * exact.LIMBS]) for n, name in enumerate(names)}
-    possible = 0 <= partial <= len(cohort) and 0 <= planning <= min(len(cohort), planned)
-    if possible and model.take_sum(signed[:split], cohort, sums):
-        return ev.Unmasked(partial, planned, planning)
+    counts_start = len(words) - COUNTS - exact.LIMBS * len(names)
+    partial_updates, planned_steps, silos_with_plan, *limbs = words[counts_start:].tolist()
+    sums = {name: exact.from_limbs(limbs[n * exact.LIMBS : (n + 1) * exact.LIMBS]) for n, name in enumerate(names)}
+    is_plausible = 0 <= partial_updates <= len(cohort) and 0 <= silos_with_plan <= min(len(cohort), planned_steps)
+    if is_plausible and model.load_sum(words[:counts_start], cohort, sums):
+        return ev.Unmasked(partial_updates, planned_steps, silos_with_plan)
     return None
 
 
@@ -111,22 +123,28 @@ class UpdateWords:
     def __init__(
         self, terms: JobTerms, query: Query, context: pb.SumContext, silo: str, header: pb.UpdateHeader, frames: Frames
     ) -> None:
-        start = start_of(context, terms.weights)
         self._frames = frames
-        strategy = _strategy(terms, context)
-        largest = terms.rescale_cap if terms.partial_updates == "Rescale" else 1.0
-        aggregation = RoundAggregation(query.down, query.up, strategy, max_abs=terms.max_abs, largest_rescale=largest)
+        # Open the round as a server without masks would, so that the values are rounded in the same way.
+        start = make_round_start(context, terms.weights)
+        strategy = _create_strategy(terms, context)
+        rescale_cap = terms.rescale_cap if terms.partial_updates == "Rescale" else 1.0
+        aggregation = RoundAggregation(
+            query.down, query.up, strategy, max_abs=terms.max_abs, largest_rescale=rescale_cap
+        )
         aggregation.open(start)
         assert isinstance(aggregation.accumulator, Accumulator), "the manifest refuses the others"
+        # Each part of the reply has an accumulator that encodes it, and a limit for its values. The update is last.
         self._parts = [(aggregation.accumulator, terms.max_abs)]
         if query.replies:
             vectors = Accumulator(query.reply_vectors)
             vectors.reset(weight_bound=strategy.weight_bound(), trained_bound=context.reply_bound, fine=start.unequal)
             self._parts.insert(0, (vectors, context.reply_bound))
-        self.length = length_of(query, strategy, fine=start.unequal)
-        self.long_numbers = long_numbers(query, strategy, fine=start.unequal)
-        self._digests: list[int] = []
-        event = _event(header, self._examine())
+        self.length = count_words(query, strategy, fine=start.unequal)
+        self.long_numbers = locate_long_numbers(query, strategy, fine=start.unequal)
+
+        # Check the update, and ask the strategy for its weight and scale.
+        self._digests: list[int] = []  # of each block of values
+        event = _make_arrival_event(header, self._check_values())
         rescale = scale_of_update(terms, event, event.round)
         if rescale is None:
             raise UnfitUpdate("PARTIAL_REFUSED")
@@ -137,16 +155,16 @@ class UpdateWords:
         except StrategyError:
             raise UnfitUpdate("STRATEGY_REFUSED") from None
         self._scale = self._admission.scale * rescale
-        sums = (exact.limbs_of(Fraction(self._admission.sums[name])) for name in strategy.summed)
-        counts = (event.partial, min(event.steps_planned, MOST_STEPS), event.steps_planned > 0)
+        sums = (exact.to_limbs(Fraction(self._admission.sums[name])) for name in strategy.summed)
+        counts = (event.partial, min(event.steps_planned, MAX_PLANNED_STEPS), event.steps_planned > 0)
         self._tail = [*counts, *(limb for limbs in sums for limb in limbs)]
 
-    def _examine(self) -> float:
-        """Returns the update's norm."""
-        reader = _Reader(self._frames())
+    def _check_values(self) -> float:
+        """Checks each block and records its digest. Returns the update's norm. Raises UnfitUpdate."""
+        reader = _BlockReader(self._frames())
         squares = 0.0
         for accumulator, limit in self._parts:
-            squares = 0.0
+            squares = 0.0  # the norm is that of the last part alone
             for index, values in reader.blocks(accumulator.layout):
                 square, fault = checks.examine_block(values, accumulator.layout.regions[index], limit)
                 if fault:
@@ -158,10 +176,12 @@ class UpdateWords:
     def blocks(self) -> Iterator[Words]:
         """Yields the same words at each call, or raises Objection: other values under the same mask would reveal their
         difference. Each block is valid until the next one is requested."""
-        reader = _Reader(self._frames())
+        reader = _BlockReader(self._frames())
         digests = iter(self._digests)
+        update_accumulator, _ = self._parts[-1]
         for accumulator, _ in self._parts:
-            scale = self._scale if accumulator is self._parts[-1][0] else 1.0
+            # An algorithm's vectors are weighted, but not scaled.
+            scale = self._scale if accumulator is update_accumulator else 1.0
             for index, values in reader.blocks(accumulator.layout):
                 if xxhash.xxh3_64_intdigest(values.view(np.uint8).data) != next(digests):
                     raise Objection("the update has changed since it was first sent")
@@ -170,8 +190,8 @@ class UpdateWords:
         yield np.array(self._tail, np.int64).view(np.uint64)
 
 
-def _strategy(terms: JobTerms, context: pb.SumContext) -> Strategy:
-    """A class of the user's weighs updates as FedAvg does, or the server has refused it."""
+def _create_strategy(terms: JobTerms, context: pb.SumContext) -> Strategy:
+    # A user's own class runs only at the server, which refuses it unless it weights updates as FedAvg does.
     if terms.strategy not in algorithms.BUILT_IN:
         return algorithms.create("FedAvg", {}, terms.weighting)
     strategy = algorithms.create(terms.strategy, terms.parameters, terms.weighting)
@@ -180,17 +200,18 @@ def _strategy(terms: JobTerms, context: pb.SumContext) -> Strategy:
     return strategy
 
 
-def _event(header: pb.UpdateHeader, norm: float) -> ev.UpdateArrived:
+def _make_arrival_event(header: pb.UpdateHeader, norm: float) -> ev.UpdateArrived:
+    """Returns the event that a plain update would cause at the server, with no silo, epoch, round or attempt."""
     steps = (header.steps_done, header.steps_planned, header.gradients)
     return ev.UpdateArrived("", 0, 0, 0, *steps, norm, dict(header.scalars), header.cut_short)
 
 
-class _Reader:
+class _BlockReader:
     """A reader that cuts frames into the blocks in which the server reads an unmasked update."""
 
     def __init__(self, frames: Iterable[memoryview]) -> None:
         self._frames = iter(frames)
-        self._rest: NDArray[np.uint8] = np.zeros(0, np.uint8)
+        self._rest: NDArray[np.uint8] = np.zeros(0, np.uint8)  # the unread bytes of the current frame
         self._joined = np.empty(BLOCK, np.uint64).view(np.uint8)
 
     def blocks(self, layout: Layout) -> Iterator[tuple[int, NDArray[Any]]]:
@@ -207,6 +228,7 @@ class _Reader:
                 self._rest = np.frombuffer(next(self._frames), np.uint8)
             piece = self._rest[: length - filled]
             self._rest = self._rest[length - filled :]
+            # Only a block that spans several frames is copied.
             if len(piece) == length:
                 return piece
             self._joined[filled : filled + len(piece)] = piece

@@ -14,7 +14,7 @@ from umbel.core.global_model import master_dtype
 from umbel.job import FederatedJob
 from umbel.manifest.fields.kubernetes import SERVER_MEMORY, Resources
 from umbel.manifest.fields.quantity import parse
-from umbel.secure_aggregation.update_words import length_of
+from umbel.secure_aggregation.update_words import count_words
 from umbel.sizing import buffers, kernels
 from umbel.sizing.need import MIB, Need
 from umbel.sizing.round_time import RoundWork
@@ -145,7 +145,7 @@ class _ArraySizes:
         self.model_codec = model_codec = codecs.named(spec.compression.model)
         self.model = query.broadcast.nbytes
         self.encoded_model = codecs.encoded_length(model_codec, query.broadcast) if model_codec else 0
-        self.masked = 8 * length_of(query, strategy, fine=False) if spec.privacy.secure_aggregation else 0
+        self.masked = 8 * count_words(query, strategy, fine=False) if spec.privacy.secure_aggregation else 0
         self.update = self.masked or query.reply.nbytes
         self.sent = self.masked or codecs.encoded_length(self.update_codec, query.reply)
         self.by_differences = model_codec == codecs.INT4

@@ -21,6 +21,10 @@ from umbel.wire import umbel_pb2 as pb
 from .test_lying_server import MODEL, PINS, SILOS, Silo, all_keys
 
 KIND = pb.SumContext.EVALUATION_METRICS
+# The words in a vector with one metric, which is a mean.
+HEADER_WORDS = 4
+MEAN_WORDS = 3 + 42
+CHECKSUM_WORDS = 1
 
 
 def reducer(**values: float) -> Reducer:
@@ -30,12 +34,14 @@ def reducer(**values: float) -> Reducer:
 
 
 def counted(*values: float) -> dict[str, Tally]:
-    return census.count([census.entry_of(census.shapes_of(reducer(m=it)), ["m"]).tobytes() for it in values], ["m"])
+    """Returns the census of silos that each have one of these values for the metric m."""
+    entries = [census.encode_entry(census.describe_metrics(reducer(m=value)), ["m"]) for value in values]
+    return census.tally_entries([entry.tobytes() for entry in entries], ["m"])
 
 
 def test_the_entries_add_up_to_the_number_of_silos_the_kind_and_the_largest_size() -> None:
     f1 = [umbel.metrics.f1([0, top], [0, 1], "macro") for top in (1, 40, 17)]
-    assert counted(*f1, math.nan) == {"m": Tally(3, "f1:macro", 64)}
+    assert counted(*f1, math.nan) == {"m": Tally(silos=3, kind="f1:macro", size=64)}
     assert counted(umbel.metrics.f1([1023], [0], "macro")) == {"m": Tally(1, "f1:macro", 1024)}
     assert counted(umbel.metrics.auc([0, 1], [0.2, 1e12])) == {"m": Tally(1, "auc", 2**17)}
     longest = umbel.metrics.average_precision([0, 1], np.full((2, 100), 0.01), "weighted")
@@ -51,7 +57,7 @@ def test_kinds_that_differ_are_not_taken_for_the_one_between_them() -> None:
 def measuring(losses: dict[str, float], **options) -> dict[str, Silo]:
     silos = {name: Silo(name, **options) for name in SILOS}
     for name, silo in silos.items():
-        silo.part.measured[KIND] = PendingMetrics((0, 1, 0), MODEL, reducer(loss=losses.get(name, math.nan)))
+        silo.masking.pending_metrics[KIND] = PendingMetrics((0, 1, 0), MODEL, reducer(loss=losses.get(name, math.nan)))
     return silos
 
 
@@ -71,16 +77,18 @@ def shared(silos: dict[str, Silo]) -> tuple[pb.AllKeys, pb.BySilo, dict[str, byt
 def test_the_server_learns_how_many_have_a_metric_and_not_who() -> None:
     keys, _, entries = shared(measuring(dict.fromkeys("abcde", 1.0)))
     assert not any(pb.SiloKeys.FromString(signed.keys).metrics for signed in keys.of.values())
-    assert {len(entry) for entry in entries.values()} == {104}
+    assert {len(entry) for entry in entries.values()} == {13 * 8}
+    # Without masks, an entry would have zeros and ones.
     assert min(np.frombuffer(entry, np.uint64).min() for entry in entries.values()) > 2**20
-    assert census.count(entries.values(), ["loss"]) == {"loss": Tally(5, "")}
+    assert census.tally_entries(entries.values(), ["loss"]) == {"loss": Tally(5, "")}
 
 
-@pytest.mark.parametrize(("having", "words"), [("a", 4 + 1), ("abcde", 4 + 45 + 1)])
-def test_a_value_is_sent_only_if_enough_silos_have_the_metric(having: str, words: int) -> None:
+@pytest.mark.parametrize(("having", "value_words"), [("a", 0), ("abcde", MEAN_WORDS)])
+def test_a_value_is_sent_only_if_enough_silos_have_the_metric(having: str, value_words: int) -> None:
     silos = measuring(dict.fromkeys(having, 1.0))
     _, shares, entries = shared(silos)
-    assert len(silos["a"].tell(your_shares=shares, census=entries).words.data) == 8 * words
+    vector = silos["a"].tell(your_shares=shares, census=entries).words.data
+    assert len(vector) == 8 * (HEADER_WORDS + value_words + CHECKSUM_WORDS)
 
 
 @pytest.mark.parametrize("lie", ["another count", "no entry", "no silo"])
@@ -89,7 +97,8 @@ def test_the_server_cannot_change_the_count(lie: str) -> None:
     _, shares, entries = shared(silos)
     entry = np.frombuffer(entries.pop("b"), np.uint64)
     if lie == "another count":
-        entries["b"] = (entry + 4 * census.entry_of([pb.MetricShape(name="loss")], ["loss"])).tobytes()
+        # The server pretends that four more silos have the metric.
+        entries["b"] = (entry + 4 * census.encode_entry([pb.MetricShape(name="loss")], ["loss"])).tobytes()
     if lie == "no silo":
         del shares.of["b"]
     assert silos["a"].tell(your_shares=shares, census=entries).out
@@ -99,7 +108,8 @@ def test_the_server_cannot_change_the_count(lie: str) -> None:
 def test_a_silo_with_pins_lists_nothing_for_a_server_that_claims_to_be_old(pins, old: bool, lists: bool) -> None:
     silo = measuring({"a": 1.0}, pins=pins, old=old)["a"]
     step = silo.tell(begin=begin(with_census=False))
-    assert (len(pb.SiloKeys.FromString(step.keys.keys).metrics), step.out) == (lists, not lists)
+    assert len(pb.SiloKeys.FromString(step.keys.keys).metrics) == (1 if lists else 0)
+    assert step.out == (not lists)
     assert "Umbel 0.3 or older" in silo.objections[0]
 
 
@@ -113,7 +123,7 @@ def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(older: str, tmp_
         def connect(self, name: str, *, restart: bool = False) -> None:
             super().connect(name, restart=restart)
             if name == older:
-                self.masks.joined(name, ())
+                self.masks.joined(name, features=())
 
         def sealed(self, name: str, task: pb.Task, result):
             if task.phase == pb.EVALUATE and name == "b":

@@ -55,6 +55,7 @@ class Watched(MaskedDeployment):
         return (context.round, pb.SumContext.Kind.Name(context.kind), step.WhichOneof("step")) == (2, kind, name)
 
     def check(self) -> list[dict]:
+        """Runs the job, checks the model and that each sum had one list of survivors, and returns the records."""
         self.run()
         assert self.end.outcome == "Complete", self.end.message
         wanted = Federation(self.case, self.rounds).models[-1].weights
@@ -64,7 +65,7 @@ class Watched(MaskedDeployment):
 
 
 @pytest.mark.parametrize("how", ["silent", "restarted", "reconnected"])
-@pytest.mark.parametrize(("kind", "at"), list(itertools.product(KINDS[::2], STEPS)))
+@pytest.mark.parametrize(("kind", "at"), list(itertools.product(("UPDATES", "EVALUATION_METRICS"), STEPS)))
 def test_two_silos_are_lost_at_a_step(kind: str, at: str, how: str, tmp_path: Path) -> None:
     hit: set[str] = set()
 
@@ -87,7 +88,10 @@ def test_two_silos_are_lost_at_a_step(kind: str, at: str, how: str, tmp_path: Pa
     played = Losing(Short(masks="Quorum"), tmp_path)
     first, second = played.check()
     assert hit == set("ae")
-    dropped = kind == "UPDATES" and how != "reconnected" and at in STEPS[:3] and (how, at) != ("restarted", "begin")
+    before_upload = kind == "UPDATES" and at in ("begin", "all_keys", "your_shares")
+    # A restart loses the silo's secrets, but at the first step it has none yet.
+    recovers = how == "reconnected" or (how == "restarted" and at == "begin")
+    dropped = before_upload and not recovers
     assert (first["full"], second["full"]) == (6, 4 if dropped else 6)
     assert "loss" in second["evaluate"]
 
@@ -142,9 +146,10 @@ def test_a_round_that_was_unmasked_waits_for_its_survivors_and_repeats_their_ste
 def test_a_wrong_word_or_share_abandons_the_attempt_and_changes_nothing(wrong: str, tmp_path: Path) -> None:
     class Spoiling(Watched):
         def arrives(self, name: str, data: bytes) -> np.ndarray:
-            found = super().arrives(name, data)
-            found[40] ^= wrong == "word" and name == "b" and len(self.board.rounds) == 1
-            return found
+            upload = super().arrives(name, data)
+            if wrong == "word" and name == "b" and len(self.board.rounds) == 1:
+                upload[40] ^= 1
+            return upload
 
         def receive(self, name: str, step: pb.SumStep) -> None:
             if wrong == "share" and name == "b" and len(self.board.rounds) == 1 and step.reveal.of:
@@ -162,7 +167,8 @@ def test_a_wrong_word_or_share_abandons_the_attempt_and_changes_nothing(wrong: s
 def test_masks_change_no_bit(algorithm: str, event: str, tmp_path: Path) -> None:
     masked = MaskedDeployment(Short(algorithm, event, buffers=True, masks="Quorum"), tmp_path / "masked")
     plain = Deployment(Short(algorithm, event, buffers=True), tmp_path / "plain")
-    masked.run(), plain.run()
+    masked.run()
+    plain.run()
     assert masked.model.broadcast.tobytes() == plain.model.broadcast.tobytes()
     for one, other in zip(masked.board.rounds, plain.board.rounds, strict=True):
         assert all(one[name] == other[name] for name in ("train", "evaluate", "full", "partial", "updateNorm"))
@@ -170,7 +176,8 @@ def test_masks_change_no_bit(algorithm: str, event: str, tmp_path: Path) -> None
 
 def test_no_update_loss_or_step_count_is_in_what_the_server_gets(tmp_path: Path, monkeypatch) -> None:
     """Every word looks random, so no encoding of a planted value can be among them."""
-    loss, steps = 0.8236471928374, 1777
+    loss = 0.8236471928374
+    steps = 1777
     monkeypatch.setattr(problem, "loss", lambda *_: loss)
     monkeypatch.setattr(problem, "held_out_loss", lambda *_: loss)
     monkeypatch.setattr(problem, "gradient", lambda *_: np.full(problem.SIZE, 2.0**-8))
@@ -179,7 +186,8 @@ def test_no_update_loss_or_step_count_is_in_what_the_server_gets(tmp_path: Path,
     played.run()
     assert played.board.rounds[0]["train"] == played.board.rounds[0]["evaluate"] == {"loss": loss}
     everything = b"".join(played.seen)
-    planted = [struct.pack("<d", loss), struct.pack("<d", -steps * 2.0**-11), struct.pack("<q", steps)]
+    update_of_a = -steps * 2.0**-11
+    planted = [struct.pack("<d", loss), struct.pack("<d", update_of_a), struct.pack("<q", steps)]
     assert not [it for it in planted if it in everything]
     assert set(played.headers) == {("job_uid", "round", "attempt", "epoch", "length", "codec")}
     for words in played.vectors:
@@ -204,7 +212,8 @@ def test_a_sum_that_cannot_be_repeated_alike_is_not_repeated(change: str, tmp_pa
             raise Crash
 
     (played := Changing(Short(masks="Quorum"), tmp_path)).run()
-    assert (played.end.outcome, "see" in played.end.message) == ("Failed", True)
+    assert played.end.outcome == "Failed"
+    assert "see" in played.end.message
     assert "start a new job from the last model" in caplog.text
 
 

@@ -37,6 +37,8 @@ MODEL = hashlib.sha256(b"model").digest()
 
 
 class Silo:
+    """A real silo, for which the test plays the server. ``named``: the name in its certificate, if that is another."""
+
     def __init__(
         self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", old=False
     ) -> None:
@@ -44,25 +46,26 @@ class Silo:
         public = x509.load_pem_x509_certificate(certificate).public_key()
         endorsed = endorsement.endorse(agent or AGENTS[name], "uid", terms.digest, name, public)
         identity = Identity.of(PrivacyFile(terms, pins, endorsed), key, certificate, authority.bundle, time.time())
-        self.lines: list[str] = []
+        self.journal_lines: list[str] = []
         self.objections: list[str] = []
-        self.part = MaskingSilo(
+        self.masking = MaskingSilo(
             name,
             "uid",
             terms,
             lambda: identity,
-            UnmaskingJournal([], self.lines.append),
+            UnmaskingJournal([], self.journal_lines.append),
             self.objections.append,
             old_encoding=old,
         )
 
     def tell(self, **step) -> pb.SumStep | None:
+        """Sends a step, and returns the first answer. Its field ``out`` means that the silo refuses."""
         if "begin" in step:
             self.id = hashlib.sha256(step["begin"]).digest()
-        return next(iter(self.part.answer(pb.SumStep(id=self.id, **step))), None)
+        return next(iter(self.masking.answer(pb.SumStep(id=self.id, **step))), None)
 
     def upload(self, model: bytes = MODEL) -> list[np.ndarray]:
-        return list(self.part.mask(self.part.sums[UPDATES], model, lambda: iter([np.zeros(4, np.uint64)]))())
+        return list(self.masking.mask(self.masking.sums[UPDATES], model, lambda: iter([np.zeros(4, np.uint64)]))())
 
 
 def context(**changes) -> bytes:
@@ -71,6 +74,7 @@ def context(**changes) -> bytes:
 
 
 def all_keys(silos: dict[str, Silo], begin: bytes = context(), **to_some: bytes) -> pb.AllKeys:
+    """Begins a sum, and collects the keys. ``to_some``: other contexts for single silos."""
     return pb.AllKeys(of={name: it.tell(begin=to_some.get(name, begin)).keys for name, it in silos.items()})
 
 
@@ -82,8 +86,9 @@ def until_uploaded(silos: dict[str, Silo], begin: bytes = context()) -> None:
         it.upload()
 
 
-def confirmed(silos: dict[str, Silo], told: str, survivors: str) -> pb.BySilo:
-    return pb.BySilo(of={name: silos[name].tell(survivors=pb.Names(names=survivors)).confirm for name in told})
+def confirmed(silos: dict[str, Silo], signers: str, survivors: str) -> pb.BySilo:
+    """Returns the signatures on a list of survivors. Each letter is a silo."""
+    return pb.BySilo(of={name: silos[name].tell(survivors=pb.Names(names=survivors)).confirm for name in signers})
 
 
 @pytest.fixture
@@ -93,9 +98,9 @@ def silos() -> dict[str, Silo]:
 
 def test_an_honest_server_gets_one_share_for_each_silo(silos) -> None:
     until_uploaded(silos)
-    signatures = confirmed(silos, "abcd", "abcde")
+    signatures = confirmed(silos, signers="abcd", survivors="abcde")
     assert {len(it) for it in silos["a"].tell(signatures=signatures).reveal.of.values()} == {33}
-    assert len(silos["a"].lines) == 1
+    assert len(silos["a"].journal_lines) == 1
 
 
 @pytest.mark.parametrize(
@@ -171,11 +176,12 @@ def test_a_short_or_false_list_of_survivors_is_not_signed(silos, survivors: str)
 def test_two_lists_of_survivors_get_no_share(silos) -> None:
     """With both, the server would have the seed and the mask key of f."""
     until_uploaded(silos)
-    one, other = confirmed(silos, "abc", "abcde"), confirmed(silos, "def", "abcdef")
+    one = confirmed(silos, signers="abc", survivors="abcde")
+    other = confirmed(silos, signers="def", survivors="abcdef")
     assert silos["a"].tell(signatures=one).out
     assert silos["b"].tell(signatures=pb.BySilo(of={**one.of, "d": other.of["d"]})).out
     assert silos["c"].tell(survivors=pb.Names(names="abcdef")).out
-    assert not any(it.lines for it in silos.values())
+    assert not any(it.journal_lines for it in silos.values())
 
 
 def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -> None:
@@ -183,9 +189,10 @@ def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -
     signatures = confirmed(silos, "abcd", SILOS)
     assert all(silos[name].tell(signatures=signatures).reveal.of for name in "abcd")
     until_uploaded(silos, context(attempt=2))
-    assert [bool(silos[name].tell(survivors=pb.Names(names="abcde")).out) for name in "abcde"] == [True] * 4 + [False]
+    refusing = [name for name in "abcde" if silos[name].tell(survivors=pb.Names(names="abcde")).out]
+    assert refusing == list("abcd")  # e has revealed nothing, so its journal is empty
     silos["a"].tell(begin=context(attempt=3))
-    silos["a"].part.sums[UPDATES].steps = [2, 5]
+    silos["a"].masking.sums[UPDATES].steps = [2, 5]
     with pytest.raises(Objection, match="other steps"):
         silos["a"].upload()
 
@@ -222,7 +229,8 @@ def test_nothing_in_welcome_overrides_the_terms(field: str, tmp_path: Path) -> N
     layout = Layout.of({"w": np.zeros(1, np.float32)})
     honest = messages.welcome(1, JOB, "uid", 1, JOB.spec.app.config, (layout, layout), ()).welcome
     LIES[field](lying := copy.deepcopy(honest))
-    assert (protection.disagreement(honest), protection.disagreement(lying)) == ("", field)
+    assert protection.disagreement(honest) == ""
+    assert protection.disagreement(lying) == field
 
 
 @pytest.mark.parametrize("lie", ["parameters", "weight"])
@@ -252,11 +260,14 @@ def test_an_upload_that_is_repeated_has_the_same_bytes_or_stops(tmp_path: Path) 
 
 @pytest.mark.parametrize("older", ["the server", "f"])
 def test_only_a_silo_that_allows_it_masks_without_carries(older: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    silos, begin = {name: Silo(name, old=name == "a") for name in SILOS}, context(carries=older == "f")
-    keys, today = all_keys(silos, begin), pb.SiloKeys
+    silos = {name: Silo(name, old=name == "a") for name in SILOS}
+    begin = context(carries=older != "the server")
+    keys = all_keys(silos, begin)
     if older == "f":
+        # Like a client of 0.2, f signs keys without the field ``carries``.
+        real_class = pb.SiloKeys
         with monkeypatch.context() as patched:
-            patched.setattr(pb, "SiloKeys", lambda carries, **others: today(**others))
+            patched.setattr(pb, "SiloKeys", lambda carries, **others: real_class(**others))
             keys.of["f"].CopyFrom(Silo("f").tell(begin=begin).keys)
     assert silos["a"].tell(all_keys=keys).shares.of
     assert silos["b"].tell(all_keys=keys).out

@@ -23,7 +23,7 @@ from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import answers, carries, exact, masks
 from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
-from umbel.secure_aggregation.census import shapes_of
+from umbel.secure_aggregation.census import describe_metrics
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.update_words import UpdateWords
 from umbel.tensors.layout import Layout
@@ -36,14 +36,15 @@ SEEDS = range(10)
 def unmasked(vectors: Sequence[Sequence[np.ndarray]], long: Sequence[LongNumbers], draw) -> bytes:
     """Masks each silo's blocks with new keys, adds them as the server does, and returns what that unmasks."""
     count = len(vectors)
-    own, pairs = ([draw.bytes(32) for _ in range(count)] for _ in range(2))
-    total = sum(
-        np.concatenate(
-            list(masks.masked([it.copy() for it in blocks], [(own[n], 1), (pairs[n], 1), (pairs[n - 1], -1)], long))
-        )
-        for n, blocks in enumerate(vectors)
-    )
-    assert masks.unmask(total, [(it, 1) for it in own], long)
+    own_keys = [draw.bytes(32) for _ in range(count)]
+    pair_keys = [draw.bytes(32) for _ in range(count)]
+    uploads = []
+    for silo, blocks in enumerate(vectors):
+        # The silos form a ring, in which each subtracts the pair mask that the one before it has added.
+        silo_masks = [(own_keys[silo], 1), (pair_keys[silo], 1), (pair_keys[silo - 1], -1)]
+        uploads.append(np.concatenate(list(masks.mask_blocks([block.copy() for block in blocks], silo_masks, long))))
+    total = sum(uploads)
+    assert masks.unmask(total, [(key, 1) for key in own_keys], long)
     return total.tobytes()
 
 
@@ -57,8 +58,10 @@ def with_equal_sums(weights: Sequence[int], size: int, exponents: tuple[int, int
 
 
 def check_views(terms: Sequence[Sequence[Sequence[np.ndarray]]], long: Sequence[LongNumbers], draw) -> None:
-    assert len({unmasked(it, long, draw) for it in terms}) == 1
-    assert len({unmasked(it, (), draw) for it in terms}) == 2
+    first, second = terms
+    assert unmasked(first, long, draw) == unmasked(second, long, draw)
+    without_carries = ()
+    assert unmasked(first, without_carries, draw) != unmasked(second, without_carries, draw)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -73,7 +76,8 @@ def check_views(terms: Sequence[Sequence[Sequence[np.ndarray]]], long: Sequence[
 )
 def test_updates(dtype: str, buffer: bool, exponents: tuple[int, int], seed: int) -> None:
     """The weights are unequal enough for trained values to take two words, and add up to a power of two."""
-    draw, cohort = np.random.default_rng(seed), {"a": 5, "b": 4123, "c": 4064}
+    draw = np.random.default_rng(seed)
+    cohort = {"a": 5, "b": 4123, "c": 4064}
     query = Query(Layout.build([("first", "float32", (3,), False), ("x", dtype, (1500,), buffer)]))
 
     def words(silo: str, values: np.ndarray) -> UpdateWords:
@@ -86,7 +90,8 @@ def test_updates(dtype: str, buffer: bool, exponents: tuple[int, int], seed: int
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_metrics(seed: int) -> None:
-    draw, examples = np.random.default_rng(seed), (41, 97, 25)
+    draw = np.random.default_rng(seed)
+    examples = (41, 97, 25)
     ranges = dict.fromkeys([*(f"mean{n}" for n in range(60)), "rmse"], (-math.inf, math.inf))
     errors = draw.integers(-(2**15), 2**15, sum(examples)) * 2.0**-6
     both = []
@@ -96,7 +101,8 @@ def test_metrics(seed: int) -> None:
         for reducer, values, part in zip(own, means, parts, strict=True):
             rmse = umbel.metrics.rmse(np.zeros(len(part)), part)
             reducer.add(len(part), dict(zip(ranges, [*values, rmse], strict=True)))
-        layout = MetricWords({str(n): pb.SiloKeys(metrics=shapes_of(it)) for n, it in enumerate(own)}, [*ranges], 3, 3)
+        keys = {str(index): pb.SiloKeys(metrics=describe_metrics(reducer)) for index, reducer in enumerate(own)}
+        layout = MetricWords(keys, list(ranges), threshold=3, min_cohort=3)
         both.append([[layout.encode(it)] for it in own])
     check_views(both, layout.long_numbers(), draw)
 
@@ -106,40 +112,51 @@ def test_answers(seed: int) -> None:
     draw = np.random.default_rng(seed)
     both = with_equal_sums((1, 1, 1), 4000, (-150, 120), draw)
     encoded = [[encode({"n": 3, "none": np.zeros(0), "x": row, "y": row[7]}, 3) for row in it] for it in both]
-    form, terms = encoded[0][0][0], [[[words] for _, words in silos] for silos in encoded]
-    check_views(terms, answers.long_numbers(form), draw)
-    total = np.frombuffer(unmasked(terms[0], answers.long_numbers(form), draw), np.uint64)
+    form, _ = encoded[0][0]  # all answers have the same
+    terms = [[[words] for _, words in silos] for silos in encoded]
+    long_numbers = answers.locate_long_numbers(form)
+    check_views(terms, long_numbers, draw)
+    total = np.frombuffer(unmasked(terms[0], long_numbers, draw), np.uint64)
     assert decode(form, total)["x"].tolist() == [math.fsum(it) for it in both[0].T]
 
 
 @pytest.mark.parametrize("order", LimbOrder)
 def test_a_masked_number_is_uniform_in_all_its_limbs(order: LimbOrder) -> None:
-    run, words = LongNumbers(2, 8000, 3, 4, order), np.full(24005, 2**40, np.uint64)
-    limbs = run.limbs_in(next(masks.masked([words], [(bytes(32), 1)], [run])), 0)
+    run = LongNumbers(start=2, count=8000, limbs=3, bits=4, order=order)
+    words = np.full(24005, 2**40, np.uint64)
+    limbs = run.limbs_in(next(masks.mask_blocks([words], [(bytes(32), 1)], [run])), 0)
     assert 0 <= limbs[:2].min() <= limbs[:2].max() < 16
-    for cells in (limbs[0] * 16 + limbs[1], (limbs[2] >> 56) + 128, limbs[2] & 255):
+    lower_limbs = limbs[0] * 16 + limbs[1]
+    top_byte_of_highest = (limbs[2] >> 56) + 128
+    bottom_byte_of_highest = limbs[2] & 255
+    for cells in (lower_limbs, top_byte_of_highest, bottom_byte_of_highest):
         assert chisquare(np.bincount(cells, minlength=256)).pvalue > 1e-3
 
 
 def test_the_masks_of_the_most_dropouts_do_not_overflow_a_limb() -> None:
     """63 dropouts of 128 silos leave 63 × 65 masks, which all have one sign if the dropouts' names sort first."""
-    draw, long = np.random.default_rng(0), [exact.run_of(0, 1)]
+    draw = np.random.default_rng(0)
+    long = [exact.describe_run(0, 1)]
     left = [(draw.bytes(32), 1) for _ in range(63 * 65)]
     total = sum(
-        np.concatenate(list(masks.masked([np.zeros(exact.LIMBS, np.uint64)], left[n::65], long))) for n in range(65)
+        np.concatenate(list(masks.mask_blocks([np.zeros(exact.LIMBS, np.uint64)], left[n::65], long)))
+        for n in range(65)
     )
     assert masks.unmask(total, left, long)
     assert not total.any()
 
 
 def test_the_protocol_uses_carries_in_every_sum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    seen, unmask = [], masks.unmask
+    seen = []
+    real_unmask = masks.unmask
 
-    def watched(total, found, long) -> bool:
-        right, again = unmask(total, found, long), total.copy()
-        carries.carry(again, long)
-        seen.append(right and any(it.count for it in long) and (again == total).all())
-        return right
+    def watched(total, uncanceled, long) -> bool:
+        is_right = real_unmask(total, uncanceled, long)
+        # Carrying changes nothing in a sum that was carried already.
+        carried_again = total.copy()
+        carries.carry(carried_again, long)
+        seen.append(is_right and any(run.count for run in long) and (carried_again == total).all())
+        return is_right
 
     monkeypatch.setattr(masks, "unmask", watched)
     MaskedDeployment(Case(masks="Everyone", buffers=True), tmp_path, total=1).run()

@@ -99,7 +99,7 @@ class QuestionDriver:
         self.engine.joined(channel.silo)
         secure = self._open_sum()
         if secure is not None:
-            secure.repeat(channel.silo)
+            secure.resend_steps(channel.silo)
         self.tell_end(channel)
         self._advance()
 
@@ -184,7 +184,7 @@ class QuestionDriver:
             secure.close(self.engine.silos, now)
         if secure.stage is SumStage.FAILED or len(secure.present) < len(self.engine.silos):
             self.engine.fail_attempt(f"a silo restarted or refused to mask its answer to {answers.name} (see its log)")
-        elif secure.stage is SumStage.DONE and secure.unmasked(answers):
+        elif secure.stage is SumStage.DONE and secure.unmask_answers(answers):
             self.engine.settle(now)
             self._deliver(answers)
         elif secure.stage is SumStage.DONE:
