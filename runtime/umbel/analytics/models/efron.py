@@ -47,37 +47,17 @@ def derivatives(
     risk = weights * np.exp(predictor)
     observed = weights * events
 
-    # Sum the risk (line 0) and risk · x (the others) for each distinct time: of the rows at risk, and of the events.
-    _, starts, time_of_row = np.unique(times, return_index=True, return_inverse=True)
-    risk_terms = np.vstack([risk, matrix * risk])
-    at_risk = np.cumsum(np.add.reduceat(risk_terms, starts, axis=1)[:, ::-1], axis=1)[:, ::-1]
-    tied = np.add.reduceat(risk_terms * events, starts, axis=1)
-
-    # Each event has a risk set. That of the k-th of d tied events, from k = 0, lacks k / d of the tied rows.
-    time_of_event = time_of_row[events == 1]
-    ties = np.bincount(time_of_event)[time_of_event]
-    removed = (np.arange(len(time_of_event)) - np.searchsorted(time_of_event, time_of_event)) / ties
-    risk_sets = at_risk[:, time_of_event] - removed * tied[:, time_of_event]
-    set_risks = risk_sets[0]
-    if set_risks.min() < MIN_RISK:
+    sets = _RiskSets(times, events, observed, risk, matrix)
+    if sets.risks.min() < MIN_RISK:
         return flat_answer(len(matrix), OVERSHOT, robust=robust, trend=trend)
-    set_means = risk_sets[1:] / set_risks
-    set_weights = np.add.reduceat(observed, starts)[time_of_event] / ties
+    set_means = sets.term_sums / sets.risks
 
-    def expect_events(factors: Floats | float) -> Floats:
-        """Returns each row's risk times its cumulative hazard, with a factor for each risk set."""
-        hazards = factors * set_weights / set_risks
-        by_time = np.bincount(time_of_event, hazards, len(starts))
-        # A row with an event is only partly in the sets of its own time.
-        spared = np.bincount(time_of_event, removed * hazards, len(starts))
-        return np.asarray(risk * (np.cumsum(by_time)[time_of_row] - events * spared[time_of_row]))
-
-    expected = expect_events(1)
+    expected = sets.expect_events(1)
     answer = {
-        "deviance": 2 * (set_weights @ np.log(set_risks) - observed @ predictor),
+        "deviance": 2 * (sets.weights @ np.log(sets.risks) - observed @ predictor),
         "gradient": matrix @ (observed - expected),
         # The sum of the risk sets' covariances of x, each as E[x xᵀ] - mean · meanᵀ.
-        "information": (matrix * expected) @ matrix.T - (set_means * set_weights) @ set_means.T,
+        "information": (matrix * expected) @ matrix.T - (set_means * sets.weights) @ set_means.T,
         "weight": float(observed.sum()),
     }
     if trend:
@@ -88,9 +68,47 @@ def derivatives(
         # A row's score residual sums (x - mean) · (observed - expected) over the risk sets: first x, then the means.
         residuals = matrix * (observed - expected)
         for line, means in zip(residuals, set_means, strict=True):
-            mean_by_time = np.bincount(time_of_event, means / ties, len(starts))
-            line += expect_events(means) - observed * mean_by_time[time_of_row]
+            line += sets.expect_events(means) - observed * sets.average_ties(means)
         if persons is not None:
             residuals = np.array([np.bincount(persons.astype(np.intp), line) for line in residuals])
         answer["scores"] = residuals @ residuals.T
     return answer
+
+
+class _RiskSets:
+    """The risk set of each event: its sum of risks, its sums of risk · x, and the weight with which it counts."""
+
+    def __init__(self, times: Floats, events: Floats, observed: Floats, risk: Floats, matrix: Floats) -> None:
+        self._events = events
+        self._risk = risk
+
+        # Sum the risk (line 0) and risk · x (the others) for each distinct time: of the rows at risk, and of events.
+        _, starts, self._time_of_row = np.unique(times, return_index=True, return_inverse=True)
+        self._distinct_times = len(starts)
+        risk_terms = np.vstack([risk, matrix * risk])
+        at_risk = np.cumsum(np.add.reduceat(risk_terms, starts, axis=1)[:, ::-1], axis=1)[:, ::-1]
+        tied = np.add.reduceat(risk_terms * events, starts, axis=1)
+
+        # The set of the k-th of d tied events, from k = 0, lacks k / d of the tied rows.
+        self._time_of_event = time_of_event = self._time_of_row[events == 1]
+        self._ties = np.bincount(time_of_event)[time_of_event]
+        self._removed = (np.arange(len(time_of_event)) - np.searchsorted(time_of_event, time_of_event)) / self._ties
+        sums = at_risk[:, time_of_event] - self._removed * tied[:, time_of_event]
+        self.risks = sums[0]
+        self.term_sums = sums[1:]
+        self.weights = np.add.reduceat(observed, starts)[time_of_event] / self._ties
+
+    def expect_events(self, factors: Floats | float) -> Floats:
+        """Returns each row's risk times its cumulative hazard, with a factor for each risk set."""
+        hazards = factors * self.weights / self.risks
+        cumulative = np.cumsum(self._sum_by_time(hazards))[self._time_of_row]
+        # A row with an event is only partly in the sets of its own time.
+        spared = self._sum_by_time(self._removed * hazards)[self._time_of_row]
+        return np.asarray(self._risk * (cumulative - self._events * spared))
+
+    def average_ties(self, values: Floats) -> Floats:
+        """Takes a value for each risk set, and returns for each row their mean over the sets of its time."""
+        return self._sum_by_time(values / self._ties)[self._time_of_row]
+
+    def _sum_by_time(self, values: Floats) -> Floats:
+        return np.asarray(np.bincount(self._time_of_event, values, self._distinct_times), np.float64)
