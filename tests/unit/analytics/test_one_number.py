@@ -352,6 +352,40 @@ def test_names_with_the_signs_of_a_formula_stay_whole(tmp_path, run):
 
 
 @pytest.mark.parametrize(
+    ("column", "terms", "labels"),
+    [
+        ("Intercept", "x + age", ["Intercept", "`Intercept`", "age"]),
+        ("Intercept", "0 + x + age", ["Intercept", "age"]),
+        ("age:cost", "x + age:cost", ["Intercept", "`age:cost`", "age \N{MULTIPLICATION SIGN} cost"]),
+        ("log(age)", "x + log(age)", ["Intercept", "`log(age)`", "log(age)"]),
+    ],
+)
+def test_a_column_with_the_name_of_another_coefficient_keeps_its_own(tmp_path, column, terms, labels):
+    table = cohort().assign(x=lambda it: it.visits)
+    exact = smf.ols(f"days ~ {terms}".replace("log", "np.log"), table).fit()
+    columns = {column: {}, "age": {}, "cost": {}, "days": {}, "fitted": {"compute": "predict(model)"}}
+    model = {"glm": {"name": "model", "formula": "days ~ " + terms.replace("x", f"`{column}`")}}
+    result = rounded(
+        tmp_path, table.rename(columns={"x": column}), columns, model, {"describe": {"columns": ["fitted"]}}
+    )
+    rows = Paper(result, tmp_path).table("1-1-*")
+    assert [row["name"] for row in rows] == labels
+    for row, coefficient in zip(rows, exact.params, strict=True):
+        assert_within_bound(row, "coefficient (95% CI)", coefficient)
+    fitted = result["steps"][1]["columns"][0]["all"]
+    assert fitted["mean"] == pytest.approx(exact.fittedvalues.mean(), abs=fitted["step"])
+
+
+def test_a_column_named_intercept_does_not_reveal_a_hidden_intercept(tmp_path):
+    """The intercept rests on the five events of the reference level."""
+    table = trial(0).rename(columns={"age": "Intercept"})
+    table.loc[table.query("arm == 'control' and died == 1").index[5:], "died"] = 0
+    columns = {"arm": {"levels": ["control", "treated"]}, "died": BINARY, "Intercept": {}}
+    [step] = rounded(tmp_path, table, columns, {"glm": {"formula": "died ~ arm + Intercept"}})["steps"]
+    assert [row["estimate"] is None for row in step["coefficients"]] == [True, True, False]
+
+
+@pytest.mark.parametrize(
     ("ratios", "written"),
     [
         ((0.7, 0.54, 0.9), "0.70 (0.54 to 0.90)"),

@@ -16,7 +16,7 @@ from analyses import analyse, rounded
 from scipy import optimize, special, stats
 
 from umbel.analytics.by_silo import heterogeneity
-from umbel.analytics.models.curves import TimeGrid
+from umbel.analytics.models.curves import TimeGrid, at_risk_of, band, product_limit
 from umbel.analytics.report import text
 from umbel.analytics.rounded import comparison
 from umbel.analytics.rounded.curves import _Curve
@@ -147,6 +147,25 @@ def test_the_band_of_one_arm_covers_its_survival(patients):
     coverage = [np.mean(hits) for hits in covered.values()]
     print(f"curves {patients}: coverage={np.round(coverage, 3)}")
     assert min(coverage) >= 0.93
+
+
+def test_the_far_tail_of_a_curve_with_rare_events_covers_less_as_the_manual_says():
+    """The band may not widen where the rounded curve is flat, so it misses the events that rounding hides there."""
+    random = np.random.default_rng(0)
+    day = 994  # about 15 of 3,000 patients are still at risk
+    truth = np.exp(-day / 7500)
+    covered = []
+    for _ in range(1200):
+        deaths = np.ceil(random.exponential(7500, 3000)).astype(int)
+        ends = random.integers(1, 1001, 3000)
+        counts = np.zeros((2, 1001), np.int64)
+        np.add.at(counts, (np.where(deaths <= ends, 1, 0), np.minimum(deaths, ends)), 1)
+        curve = _Curve(counts, np.stack([counts.sum(axis=0), counts[1]]), counts, None, 11, has_band=True)
+        [point] = curve.publish(TimeGrid(1, 500), [day])["times"]
+        low, high = band(*product_limit(counts[1], at_risk_of(counts)))
+        if point["survival"] is not None:
+            covered.append([point["low"] <= truth <= point["high"], low[day] <= truth <= high[day]])
+    assert np.mean(covered, axis=0) == pytest.approx([0.87, 0.94], abs=0.01)
 
 
 @pytest.mark.parametrize("freedom", [1, 2, 7])

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import itertools
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 
+from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.rows import Batch, Floats
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.formula import Factor, Formula, Term
@@ -50,7 +52,22 @@ class Design:
         singles = [(name,) for name in self.columns if self.levels[name]]
         self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self.categorical, formula.terms))]))
         self.with_numbers = [index for index, parts in enumerate(self.parameters) if not self._is_indicator(parts)]
-        self.names = [":".join(map(self._name, parts)) for parts in self.parameters]
+        self._quoted: set[Factor] = set()
+        self._quote_ambiguous_columns(reserved=[INTERCEPT] if intercept and formula.response else [])
+        self.names = list(map(self._name_parameter, self.parameters))
+
+    def _quote_ambiguous_columns(self, reserved: list[str]) -> None:
+        """Puts a column in backticks if two coefficients would otherwise have one name, by which they are looked up.
+
+        That is so for a column named `Intercept`, or for one named `a:b` beside the product of a and b.
+        """
+        names = list(map(self._name_parameter, self.parameters))
+        uses = Counter([*reserved, *names])
+        for name, term in zip(names, self.terms, strict=True):
+            for factor in term:
+                is_misleading = factor.column == INTERCEPT or not factor.column.isidentifier()
+                if uses[name] > 1 and is_misleading and not factor.function:
+                    self._quoted.add(factor)
 
     def _is_indicator(self, parts: Sequence[FactorPart]) -> bool:
         return all(self.levels[part.factor.column] for part in parts)
@@ -86,11 +103,21 @@ class Design:
             return [FactorPart(factor, index, contrast) for index in range(contrast, len(levels))]
         return [FactorPart(factor, index) for index in range(max(1, len(factor.arguments) - 1))]
 
-    def _name(self, part: FactorPart) -> str:
+    def name_term(self, term: Term) -> str:
+        return ":".join(map(self._name_factor, term))
+
+    def _name_factor(self, factor: Factor) -> str:
+        return f"`{factor}`" if factor in self._quoted else str(factor)
+
+    def _name_parameter(self, parts: Sequence[FactorPart]) -> str:
+        return ":".join(map(self._name_part, parts))
+
+    def _name_part(self, part: FactorPart) -> str:
+        name = self._name_factor(part.factor)
         levels = self.levels[part.factor.column]
         if levels:
-            return f"{part.factor}[{'T.' if part.contrast else ''}{levels[part.index]}]"
-        return f"{part.factor}[{part.index}]" if part.factor.function == "spline" else str(part.factor)
+            return f"{name}[{'T.' if part.contrast else ''}{levels[part.index]}]"
+        return f"{name}[{part.index}]" if part.factor.function == "spline" else name
 
     def shape(self, crossing: Sequence[str]) -> tuple[int, ...]:
         return tuple(len(self.levels[name]) for name in crossing)

@@ -61,7 +61,7 @@ def fit_glm(
     # The fitted columns may be combinations of the formula's; see `conditioning`.
     uncenter[:, int(has_intercept) :] = uncenter[:, int(has_intercept) :] @ parameters.combinations.T
     # The intercept of the centered columns goes to infinity with any other coefficient.
-    may_diverge = {*hidden, INTERCEPT} if hidden else ()
+    may_diverge = {*hidden, INTERCEPT} if hidden and has_intercept else hidden
     best = maximize_likelihood(
         partial(ask, chosen=parameters), first, names, may_diverge, quadratic=model.family == "Gaussian"
     )

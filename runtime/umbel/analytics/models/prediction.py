@@ -22,7 +22,8 @@ FITTED = "fitted"  # where a step with rounded results keeps its `fitted_model`,
 
 def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the intercept and a coefficient for each column of the design, and the levels that the model has seen."""
-    design = GlmSpec(analysis, step).design
+    model = GlmSpec(analysis, step)
+    design = model.design
     estimates = {row["term"]: float(row["estimate"]) for row in result["coefficients"]}
     # The model has seen each reference level, and each level that has a coefficient.
     seen = {name: {design.levels[name].index(level)} for name, level in result["references"].items()}
@@ -30,8 +31,10 @@ def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> di
         for part in parts:
             if name in estimates and design.levels[part.factor.column]:
                 seen.setdefault(part.factor.column, set()).add(part.index)
+    # In a model without an intercept, that name can only be a column's.
+    intercept = estimates.get(INTERCEPT, 0.0) if model.intercept else 0.0
     return {
-        "coefficients": [estimates.get(name, 0.0) for name in (INTERCEPT, *design.names)],
+        "coefficients": [intercept, *(estimates.get(name, 0.0) for name in design.names)],
         "levels": {name: sorted(levels) for name, levels in seen.items()},
     }
 

@@ -27,7 +27,7 @@ def summarize_estimates(
     tests = []
     splines = []
     for term, parts in terms.items():
-        name = ":".join(map(str, term))
+        name = design.name_term(term)
         indices = list(parts)
         for hypothesis, tested in _hypotheses(parts):
             test = _wald(estimates[tested], covariance[np.ix_(tested, tested)])

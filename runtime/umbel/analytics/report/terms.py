@@ -29,11 +29,20 @@ class ModelTerms:
 
     def __init__(self, model: Json) -> None:
         self._model = model
-        factors = parse_formula(model["formula"]).factors
+        formula = parse_formula(model["formula"])
+        factors = formula.factors
+        self._intercept = "Intercept" if formula.intercept and formula.response else None
         # The effects at a spline's knots are named by its bare column.
         splined = [Factor(factor.column) for factor in factors if factor.function == "spline"]
         # The longest come first, so that a column `a:b` is not taken for the product of a and b.
-        self._factors = sorted([*factors, *splined], key=lambda factor: -len(str(factor)))
+        by_length = sorted([*factors, *splined], key=lambda factor: -len(str(factor)))
+        self._factors = [(self._name_factor(factor), factor) for factor in by_length]
+
+    def _name_factor(self, factor: Factor) -> str:
+        """A column is in backticks if its name alone would also be that of another coefficient."""
+        quoted = f"`{factor}`"
+        is_quoted = not factor.function and any(quoted in row["term"] for row in self._model["coefficients"])
+        return quoted if is_quoted else str(factor)
 
     def rows(self) -> Iterator[Json]:
         """Yields the coefficients, with the effects at a spline's knots in place of its basis if it has them."""
@@ -59,16 +68,21 @@ class ModelTerms:
     def label(self, wording: Wording, name: str) -> str:
         """Returns ``sex[T.male]`` as ``sex: male``, with the columns' labels."""
         labels = [label_part(wording, part) for part in self.match(name)]
+        if [f"`{label}`" for label in labels] == [name]:  # without a label, only the backticks tell it apart
+            return name
         return " \N{MULTIPLICATION SIGN} ".join(labels) or name
 
     def match(self, name: str) -> list[NamePart]:
         """Returns the factors whose product has this name. The intercept has none."""
-        for factor in self._factors:
-            if name.startswith(str(factor)):
-                for part, rest in _read_levels(factor, name.removeprefix(str(factor)), self._model["references"]):
+        return [] if name == self._intercept else self._match_product(name)
+
+    def _match_product(self, name: str) -> list[NamePart]:
+        for prefix, factor in self._factors:
+            if name.startswith(prefix):
+                for part, rest in _read_levels(factor, name.removeprefix(prefix), self._model["references"]):
                     if not rest:
                         return [part]
-                    others = self.match(rest[1:]) if rest.startswith(":") else []
+                    others = self._match_product(rest[1:]) if rest.startswith(":") else []
                     if others:
                         return [part, *others]
         return []

@@ -192,7 +192,7 @@ class _Terms:
         of_term: dict[str, int] = {}
         for name, term in zip(self._design.names, self._design.terms, strict=True):
             if name in self._persons:
-                label = ":".join(map(str, term))
+                label = self._design.name_term(term)
                 of_term[label] = min(of_term.get(label, self.overall), shown[name])
         coefficients = [_rounded_row(row, shown[row["term"]]) for row in exact["coefficients"]]
         splines = [
