@@ -71,4 +71,5 @@ QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "Part
 VOLUME_DELETED: Final = "VolumeDeleted"
 PROGRESS_LOST: Final = "ProgressLost"  # used only in Events
 NODE_LOST: Final = "NodeLost"  # likewise
+DEFAULT_USED: Final = "DefaultUsed"  # likewise
 APPLY_FAILED: Final = "ApplyFailed"

@@ -18,6 +18,7 @@ from umbel.client.scripts.process import LOG
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
+from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
@@ -125,7 +126,8 @@ def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
     """Returns a simulation.yaml with all defaults. The size of the simulation and the warnings are comments in it."""
     settings = annotate(plan.settings.model_dump(mode="json", by_alias=True), given)
     warnings = (f"warning: {risk}" for risk in ineffective(plan.job))
-    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *comment(warnings)])
+    remarks = comment([*describe_defaults(plan.job), *warnings])
+    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *remarks])
 
 
 def _extent(plan: SimulationPlan) -> str:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from umbel.common.patience import patience_seconds
 from umbel.manifest import strategies
 from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.protection import MEMBER
 from umbel.manifest.errors import JobError
-from umbel.manifest.fields.job import Defaults, FederatedJob, Spec, Strategy
+from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
 from umbel.manifest.fields.rounds import EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
@@ -29,11 +30,12 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     faults = check(job, simulated=simulated)
     if faults:
         raise JobError(faults)
+    job = job.record_given_parameters()
     spec = job.spec
     rounds = _rounds(spec, earlier=job.defaults.earlier)
     strategy = _strategy(spec, rounds, earlier=job.defaults.earlier)
     if rounds.partial_updates != _partial_updates(spec, earlier=True):
-        job = job.with_defaults(Defaults(new_partial_default=True))
+        job = job.with_defaults(replace(job.defaults, new_partial_default=True))
     metrics = tuple(released(spec).values())
     update = {"rounds": rounds, "evaluation": _evaluation(spec), "strategy": strategy, "metrics": metrics}
     return job.model_copy(update={"spec": spec.model_copy(update=update)})

@@ -130,12 +130,19 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             # It has no beta2, because v is a plain sum and does not decay.
             {name: p for name, p in _ADAPTIVE.items() if name != "beta2"}
             | {"serverLearningRate": _rate(0.1), "beta1": _decay(0.0)},
+            traits=(Trait.ADAPTIVE_STEP,),
         ),
         "FedYogi": Profile(
-            "Yogi as the server's optimizer (Reddi 2020).", _ADAPTIVE, earlier={"serverLearningRate": 0.1}
+            "Yogi as the server's optimizer (Reddi 2020).",
+            _ADAPTIVE,
+            traits=(Trait.ADAPTIVE_STEP,),
+            earlier={"serverLearningRate": 0.1},
         ),
         "FedAdam": Profile(
-            "Adam as the server's optimizer (Reddi 2020).", _ADAPTIVE, earlier={"serverLearningRate": 0.1}
+            "Adam as the server's optimizer (Reddi 2020).",
+            _ADAPTIVE,
+            traits=(Trait.ADAPTIVE_STEP,),
+            earlier={"serverLearningRate": 0.1},
         ),
         "FedProx": Profile(
             "A proximal term keeps local training near the global model, for non-IID data (Li 2020).",

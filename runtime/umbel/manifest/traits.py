@@ -12,6 +12,7 @@ class Trait(Enum):
     """A property of a strategy. Its value continues a sentence that begins with the strategy's name."""
 
     PLAIN_MEAN = "only averages at the server"
+    ADAPTIVE_STEP = "moves weights of any scale by about its learning rate"
     SINGLE_UPDATES = "looks at single updates"
     DROPS_EXTREMES = "drops the extreme values of each component"
     NEIGHBOURS = "scores each update by its nearest neighbours"

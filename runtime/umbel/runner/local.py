@@ -21,6 +21,7 @@ from pathlib import Path
 
 from umbel.common import files
 from umbel.job import FederatedJob
+from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import ineffective
 from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms
 from umbel.report import records
@@ -90,6 +91,9 @@ def run_job(
     notices = SiloNotices({name: (run.silo_state(name), log) for name, log in logs.items()})
     for risk in ineffective(job):
         presenter.note(str(risk))
+    if last_round(run) == NOTHING:
+        for notice in describe_defaults(job):
+            presenter.note(notice)
     for warning in datasets.mix_warnings(run.facts.mixed):
         presenter.note(f"warning: {warning}")
     if needs_terms(job):

@@ -50,7 +50,7 @@ def cell() -> Iterator[Cell]:
 def test_a_default_is_about_as_good_as_fedavg(cell: Cell, setting: str, situation: str) -> None:
     outcome = cell(setting, situation)
     assert outcome.accuracy > cell("FedAvg", situation).accuracy - TOLERANCE > 0.88
-    assert outcome.notices == ""
+    assert [line for line in outcome.notices.splitlines() if "is left out, so it is" not in line] == []
 
 
 def test_silos_that_are_all_cut_short_give_a_good_model_and_are_told_once(cell: Cell) -> None:

@@ -33,6 +33,7 @@ from umbel import job as manifest
 from umbel.common.pinned_keys import NO_KEY, fingerprint
 from umbel.job import Fault, FederatedJob, JobError
 from umbel.manifest.changes import changed_settings
+from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.resolve import usual_updates
 from umbel.manifest.strategies import DEFAULTS_RELEASE
 from umbel_operator import names
@@ -92,7 +93,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     running = running_spec(identity, observed)
     try:
         parsed = _with_image(manifest.parse(_manifest(obj)), running, settings)
-        parsed = _with_first_defaults(parsed, running)
+        parsed = _with_first_defaults(parsed.record_given_parameters(), running)
         if _began_earlier(obj):
             parsed = parsed.begun_earlier()
         _config_unchanged(parsed, running)
@@ -126,6 +127,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     actions += objects.lost_pod(view)
     actions += _terms(view)
     actions += _status_actions(obj, status.build(view, pod, waiting))
+    actions += _announce_defaults(view)
     lingering = stage.outcome is not None and stage.server_runs
     turn = verdict.turn if verdict else None
     return JobPlan(tuple(actions), _again(view), settled=settled, lingers=lingering, turn=turn)
@@ -359,6 +361,13 @@ def _terms(view: JobView) -> Iterator[SendTerms]:
     )
     if wanted != view.observed.terms:
         yield SendTerms(wanted)
+
+
+def _announce_defaults(view: JobView) -> list[RecordEvent]:
+    """Returns the notices once: with the first status of the resolved job, which is the first that has a round."""
+    if "round" in (view.obj.get("status") or {}) or view.stage.outcome is not None:
+        return []
+    return [RecordEvent("Normal", reasons.DEFAULT_USED, notice) for notice in describe_defaults(view.job)]
 
 
 def _with_status(obj: Object, after: dict[str, Any]) -> JobPlan:

@@ -19,7 +19,7 @@ The models do not compare fields with each other, and leave defaults that depend
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, PrivateAttr, model_validator
@@ -238,10 +238,12 @@ class Defaults:
 
     ``earlier``: the job began before 0.5, and keeps the defaults of then. ``new_partial_default``: its
     rounds.partialUpdates is a default that a release before 0.5 would have filled in differently.
+    ``given_parameters``: the strategy's parameters that the author has set; None until defaults are filled in.
     """
 
     earlier: bool = field(default=False, compare=False)
     new_partial_default: bool = field(default=False, compare=False)
+    given_parameters: frozenset[str] | None = field(default=None, compare=False)
 
 
 class FederatedJob(Part):
@@ -266,6 +268,12 @@ class FederatedJob(Part):
     def begun_earlier(self) -> FederatedJob:
         """Returns the job as one that began before 0.5. Call it before `resolve`."""
         return self.with_defaults(Defaults(earlier=True))
+
+    def record_given_parameters(self) -> FederatedJob:
+        """Returns a job that knows which of the strategy's parameters are no defaults. Only the first call counts."""
+        if self.defaults.given_parameters is not None:
+            return self
+        return self.with_defaults(replace(self.defaults, given_parameters=frozenset(self.spec.strategy.parameters)))
 
     def over(self, scheme: str = "") -> FederatedJob:
         """Returns the job as it is for clients whose URL has this scheme: `Auto` is replaced by what it means for them.

@@ -18,6 +18,7 @@ from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.core.round_record import RoundRecord
 from umbel.errors import CliError
+from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import ineffective
 from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
@@ -144,6 +145,10 @@ def simulate(
         faults(f"device.trace: only the columns seconds and mbit are used; ignored: {', '.join(plan.trace.ignored)}")
     for risk in ineffective(plan.job):
         faults.once(str(risk))
+    is_resumed = run.history.exists()
+    if not is_resumed and not plan.baseline:
+        for notice in describe_defaults(plan.job):
+            faults.once(notice)
     if plan.given_data:
         run.facts.mixed = datasets.mixed_in(plan.job, plan.settings.data or {}, plan.given_data)
     for warning in datasets.mix_warnings(run.facts.mixed):
