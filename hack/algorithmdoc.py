@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -144,23 +144,32 @@ def _cell(name: str, setting: Setting) -> str:
     return "**no**" if any(it.simulated for it in found) else "simulation"
 
 
+def _draw_table(columns: Iterable[str], cells_by_strategy: Mapping[str, list[str]]) -> Iterator[str]:
+    """Yields a table in which strategies with equal cells share a row."""
+    titles = ["strategies", *columns]
+    yield f"| {' | '.join(titles)} |"
+    yield "|---" * len(titles) + "|"
+    names_by_row: dict[str, list[str]] = {}
+    for name, cells in cells_by_strategy.items():
+        names_by_row.setdefault(" | ".join(cells), []).append(name)
+    for row, names in names_by_row.items():
+        yield f"| {', '.join(names)} | {row} |"
+
+
 def _matrix() -> Iterator[str]:
-    yield f"| strategy | {' | '.join(COLUMNS)} |"
-    yield "|---" * (len(COLUMNS) + 1) + "|"
-    for name in strategies.STRATEGIES:
-        yield f"| {name} | {' | '.join(_cell(name, setting) for setting in COLUMNS.values())} |"
+    cells = {name: [_cell(name, setting) for setting in COLUMNS.values()] for name in strategies.STRATEGIES}
+    return _draw_table(COLUMNS, cells)
 
 
 def _protected() -> Iterator[str]:
-    yield f"| strategy | {' | '.join(PROTECTIONS)} |"
-    yield "|---" * (len(PROTECTIONS) + 1) + "|"
+    cells = {}
     for name in strategies.STRATEGIES:
         spec = SimpleNamespace(strategy=SimpleNamespace(name=name))
         against = [
             it.protection for it in protection.EXCLUSIONS if it.field == "strategy.name" and it.setting.holds(spec)
         ]
-        cells = ("**no**" if any(it in against for it in held) else "yes" for held in PROTECTIONS.values())
-        yield f"| {name} | {' | '.join(cells)} |"
+        cells[name] = ["**no**" if any(it in against for it in held) else "yes" for held in PROTECTIONS.values()]
+    return _draw_table(PROTECTIONS, cells)
 
 
 def _restrictions() -> str:

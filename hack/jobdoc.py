@@ -69,10 +69,10 @@ READING = """\
 Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client`, `spec.app.script` or
 `spec.analysis` are required.
 Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest may have at most
-1 MiB. Each error is reported in one line, which names the field, the fault and the remedy.
+1 MiB. A field without a default is unset. A link leads to the fields of a mapping.
 
 ```sh
-.venv/bin/umbel run --dry-run examples/digits/job.yaml   # a job with every default filled in, and warnings
+umbel run --dry-run examples/digits/job.yaml   # a job with every default filled in, and warnings
 ```
 """
 
@@ -158,7 +158,7 @@ In buffered mode, FedAvgM's `momentum` defaults to 0.2. With 3 to 9 updates a ro
 1/quorum. FedNova's `cap` and q-FedAvg's `clientLearningRate` select
 [the papers' steps](algorithms.md#departures-from-the-papers) unless they are 0.
 
-| Strategy | Parameter | Default | Value |
+| Parameter | Strategies | Default | Value |
 |---|---|---|---|
 """
 LISTS = (
@@ -236,8 +236,14 @@ def _field(
 
 def field_item(name: str, meaning: str, value: str, absent: str) -> str:
     """Returns a field's meaning as a list item, with its values and its default beneath it."""
-    if_absent = "Required." if absent == "required" else f"Default: {absent}."
-    return item(f"{name}: {meaning}") + "\n" + item(f"{if_absent} Value: {value}.", indent="  ")
+    facts = ["Required."] if absent == "required" else []
+    is_section = value == "mapping" and name.startswith("[")  # its link leads to its fields and their defaults
+    if not is_section:
+        facts.append(f"{value[0].upper()}{value[1:]}.")
+    if absent not in ("required", "none") and not (is_section and absent == "`{}`"):
+        facts.append(f"Default: {absent}.")
+    head = item(f"{name}: {meaning}")
+    return head + "\n" + item(" ".join(facts), indent="  ") if facts else head
 
 
 def item(text: str, indent: str = "") -> str:
@@ -338,12 +344,16 @@ def anchor(path: str) -> str:
 
 
 def _parameters() -> Iterator[str]:
+    """Yields a row for each parameter and default, with all strategies that share them."""
+    names_by_row: dict[tuple[str, str, str], list[str]] = {}
     for name, rule in strategies.STRATEGIES.items():
         for key, p in rule.parameters.items():
             low = f"{'more than' if p.above else 'at least'} {number(p.low)}"
             high = f"{'less than' if p.below else 'at most'} {number(p.high)}"
             default = "required" if p.default is None else f"`{tidy(p.default)}`"
-            yield f"| `{name}` | `{key}` | {default} | {low}, {high} |"
+            names_by_row.setdefault((key, default, f"{low}, {high}"), []).append(f"`{name}`")
+    for (key, default, bounds), names in sorted(names_by_row.items()):
+        yield f"| `{key}` | {', '.join(names)} | {default} | {bounds} |"
 
 
 def _settings(kind: str) -> Iterator[str]:

@@ -24,7 +24,7 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
         assert not re.findall(r'<(?:script|link|img)\b[^>]*\b(?:src|href)="(?:https?:)?//', text), name
     assert f'href="{FORGE}/runtime/umbel/core/coordinator.py"' in html["architecture.html"]
     assert 'href="hub-chart.html"' in html["install.html"]
-    assert re.search(r"<ul>\s*<li>Default: ", html["reference/job.html"]), "a field's default is a nested item"
+    assert re.search(r"<ul>\s*<li>Boolean. Default: ", html["reference/job.html"]), "a default is a nested item"
     assert 'id="umbel-model-get"' in html["reference/cli.html"], "the commands of other packages"
     python = html["reference/python.html"]
     assert [name for name in DEFINITIONS if f'id="{name}"' not in python] == []
