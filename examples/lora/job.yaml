@@ -18,6 +18,8 @@ spec:
   rounds:
     total: 4
     timeoutSeconds: 300
+  evaluation: {initial: true}  # the pretrained model is the baseline
+  model: {keep: {metric: loss}}
   silos:
     - {name: silo-1, dataset: statements}
     - {name: silo-2, dataset: types, config: {subject: types}}

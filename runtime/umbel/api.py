@@ -68,6 +68,14 @@ class Run:
         return [_row(record) for record in records.read(RunDirectory.open(self.path).history)]
 
     @property
+    def initial_metrics(self) -> dict[str, float]:
+        """The metrics of the initial model, named as in `history`; empty unless the job has evaluated it."""
+        run = RunDirectory.open(self.path)
+        # A job without rounds has that evaluation as its history.
+        evaluations = records.read(run.initial_evaluation) or records.read(run.history)
+        return next((dict(records.labelled(record)) for record in evaluations if record.round == 0), {})
+
+    @property
     def model(self) -> dict[str, Array]:
         """The arrays of the last committed model, by name; empty if there is none."""
         file = RunDirectory.open(self.path).model

@@ -66,7 +66,8 @@ class Hub(Place):
             return Ending("Failed", end["reason"], warnings, None)
         rounds = self.job()["status"]["round"]
         assert rounds["number"] == rounds.get("total", rounds["number"]), "a Complete job is at 100 %"
-        return Ending("Complete", end["reason"], warnings, self.result())
+        initial = {metric["name"]: metric["value"] for metric in self.job()["status"].get("initialMetrics", ())}
+        return Ending("Complete", end["reason"], warnings, self.result(), initial.get("loss"))
 
     def delete_jobs(self) -> None:
         plane.kubectl(self._author, "delete", "federatedjobs", "--all", "--wait=false")

@@ -38,7 +38,9 @@ class LocalRun(Place):
         warnings = re.findall(r"^warning: (.*)", self.run.said(), re.MULTILINE)
         warnings += re.findall(r"^.* lacked a late silo.*", self.run.said(), re.MULTILINE)
         result = result_in(self.run.path / "result.json") or result_in(self.run.path / "model.safetensors")
-        return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result)
+        initial = self.run.path / "server/state/initial.jsonl"
+        initial_loss = json.loads(initial.read_text())["evaluate"]["loss"] if initial.exists() else None
+        return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result, initial_loss)
 
     def signal_client(self, silo: str, number: signal.Signals) -> None:
         self.run.client(silo).send_signal(number)

@@ -27,6 +27,7 @@ class Ending(NamedTuple):
     reason: str
     warnings: list[str]
     result: Any
+    initial_loss: float | None = None
 
 
 class Place(ABC):

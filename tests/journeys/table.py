@@ -158,6 +158,8 @@ class Journey(NamedTuple):
         self._add_code(spec, rounds)
         self._add_job(spec)
         self._add_event(spec)
+        if self.evaluates_initial:
+            spec["evaluation"] = {"initial": True}
         return spec
 
     def _add_code(self, spec: Object, rounds: int) -> None:
@@ -199,6 +201,10 @@ class Journey(NamedTuple):
         # After the last two events, a round has every silo although its quorum does not need them all.
         if self.event not in ("none", "late", "outage", "slow-validation") and not self.lacks_a_silo:
             rounds["quorum"] = sum("role" not in silo for silo in spec["silos"])
+
+    @property
+    def evaluates_initial(self) -> bool:
+        return self.code in ("client", "trainer") and self.event in ("none", "server-killed")
 
     @property
     def lacks_a_silo(self) -> bool:

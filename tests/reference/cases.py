@@ -157,6 +157,7 @@ class Case:
     earlier_rules: bool = False  # it names Rescale, and the steps of the papers of FedNova and q-FedAvg
 
     script = False  # train.py takes the client's place; see test_script.py
+    initial = False  # spec.evaluation.initial; see test_initial_evaluation.py
     mixed = False  # the model has several tensors, of two dtypes
     rescale_cap = 4.0
 
@@ -223,6 +224,8 @@ class Case:
             budget = {"epsilon": problem.EPSILON, "delta": problem.DELTA, "clip": problem.CLIP}
             spec["privacy"]["differentialPrivacy"] = {"unit": self.noise, **budget}
             spec["metrics"] = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
+        if self.initial:
+            spec["evaluation"] = {"initial": True}
         if self.spool:
             spec["server"] = {"spool": "Encrypted"}
         if self.continued:

@@ -88,6 +88,8 @@ class SiloProcess:
 class Deployment:
     """``total``: rounds, if not the case's own number."""
 
+    event_round = 2
+
     def __init__(self, case: Case, folder: Path, total: int = 0) -> None:
         manifest = case.manifest()
         manifest["spec"]["rounds"]["total"] = total or case.total
@@ -181,7 +183,7 @@ class Deployment:
         return self.core.engine.wake_at
 
     def happens(self, event: str, round_: int) -> bool:
-        due = not self.happened and self.case.event == event and round_ == 2
+        due = not self.happened and self.case.event == event and round_ == self.event_round
         self.happened |= due
         return due
 
@@ -310,7 +312,7 @@ class Deployment:
 
     def evaluate(self, action: do.SendTask, task: pb.Task) -> None:
         result, answer = self.perform(action, task)
-        if self.report(action.silo, task, result):
+        if self.report(action.silo, task, result) and task.round:
             self.rounds[-1].evaluations.append(answer)
         self.may_crash("in the evaluation", task.round)
 
@@ -338,7 +340,7 @@ class Deployment:
                 self.tasks.pop(action.silo, None)
             case do.OpenRound():
                 self.accepted = []
-            case do.OpenEvaluation():
+            case do.OpenEvaluation() if action.round:
                 self.rounds[-1].evaluations = []
 
     def queue(self, step) -> None:

@@ -8,7 +8,6 @@ its own exact value, and goes on with it. Of differential privacy's noise it is 
 from __future__ import annotations
 
 import copy
-import math
 from dataclasses import dataclass, field
 from fractions import Fraction
 
@@ -26,16 +25,17 @@ def conversion(orders):
     return np.log((orders - 1) / orders) - (np.log(problem.DELTA) + np.log(orders)) / (orders - 1)
 
 
-def multipliers(rounds):
+def multipliers(rounds, initial):
     """Returns the noise multipliers of a training and an evaluation. These get nine tenths and one tenth of the budget,
     with room for a tenth more attempts."""
     precision = (2 * (problem.EPSILON - conversion(ORDERS)) / ORDERS).max()
-    return np.sqrt((rounds + math.ceil(rounds / 10)) / (precision * np.array([0.9, 0.1])))
+    planned = np.array([rounds, rounds + initial])
+    return np.sqrt((planned + np.ceil(planned / 10)) / (precision * np.array([0.9, 0.1])))
 
 
-def least_epsilon(rounds, attempts):
+def least_epsilon(rounds, attempts, initial):
     """``attempts``: how many trainings and evaluations there were."""
-    return (ORDERS / 2 * (attempts / multipliers(rounds) ** 2).sum() + conversion(ORDERS)).min()
+    return (ORDERS / 2 * (attempts / multipliers(rounds, initial) ** 2).sum() + conversion(ORDERS)).min()
 
 
 @dataclass
@@ -89,7 +89,7 @@ class Federation:
     draws for a place."""
 
     def __init__(self, case, rounds, normal=None):
-        self.normal, (self.z_training, self.z_evaluation) = normal, multipliers(case.total)
+        self.normal, (self.z_training, self.z_evaluation) = normal, multipliers(case.total, case.initial)
         self.case, self.name, self.p = case, case.algorithm, case.parameters
         self.eta = self.p["serverLearningRate"]
         self.dtypes = problem.dtypes(case.dtype, case.mixed)
@@ -102,6 +102,7 @@ class Federation:
         self.metrics, self.best, self.best_silos = [], None, {}
         self.by_silo, self.external = [], []
         self._lowest, self._judges = np.inf, set()
+        self.initial = self.evaluate_initial() if case.initial else None
         for round_ in rounds:
             self.metrics.append((self.train(round_.updates, round_.weights), self.evaluate(round_.evaluations)))
 
@@ -311,6 +312,14 @@ class Federation:
         if self.name == "FedDyn":
             return self.eta * mean - sum(silo.control for silo in self.silos.values()) / len(self.silos) / p["alpha"]
         return self.eta * mean
+
+    def evaluate_initial(self):
+        """Every silo gets the exact model, whatever the codec."""
+        model, losses = self.models[0], {}
+        for name in problem.SILOS:
+            weights, variance = self.personal(name, model.weights, model)
+            losses[name] = problem.held_out_loss(name, weights, self.bias(name), variance, 0)
+        return self.released(list(losses), losses, 0)
 
     def evaluate(self, answers):
         round_, model, losses = len(self.models) - 1, self.models[-1], {}

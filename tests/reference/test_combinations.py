@@ -69,10 +69,13 @@ def check(case: Case, folder: Path, kinds=(Deployment, MaskedDeployment)) -> Dep
     for record, losses in zip(records, wanted.metrics, strict=True):
         released = record["train"].get("loss"), record["evaluate"].get(case.metric)
         np.testing.assert_allclose(np.array(released, float), np.array(losses, float), rtol=2e-4)  # None is NaN
+    assert played.board.initial.get("evaluate", {}).get(case.metric) == pytest.approx(wanted.initial, rel=2e-4)
     check_sites(case, records, wanted)
     if case.noise:
         attempts = np.bincount([evaluation for evaluation, *_ in played.attempts])
-        assert least_epsilon(case.total, attempts) - 1e-9 <= records[-1]["epsilon"] <= problem.EPSILON + 1e-9
+        assert (
+            least_epsilon(case.total, attempts, case.initial) - 1e-9 <= records[-1]["epsilon"] <= problem.EPSILON + 1e-9
+        )
     assert played.board.best.get("round") == wanted.best
     for name, silo in wanted.silos.items():
         final = load_file(folder / name / "model.safetensors")

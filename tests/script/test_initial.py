@@ -10,6 +10,7 @@ from commands import umbel as command
 from safetensors.numpy import save_file
 
 import umbel
+from umbel.errors import CliError
 from umbel.images import check, probe
 from umbel.job import load
 
@@ -98,3 +99,12 @@ def test_a_build_excuses_a_missing_gpu_but_no_missing_package(study: Study, monk
     assert "umbel: spec.app.script: train.py raised AssertionError" in capfd.readouterr().err
     (study.folder / "train.py").write_text("import not_installed")
     assert probe.main(app) != 0
+
+
+def test_a_script_with_rounds_cannot_evaluate_the_initial_model(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    loop = 'for epoch in script.rounds(range(2), {"w": np.zeros(1)}, examples=1): pass'
+    (study.folder / "looping.py").write_text(f"import numpy as np\nfrom umbel import script\n{loop}")
+    for start in (study.simulate, study.run):
+        with pytest.raises(CliError, match=r"spec\.evaluation\.initial: a script with `rounds` has no validation"):
+            start("looping.py", "{data}", evaluation={"initial": True})

@@ -288,3 +288,37 @@ def test_a_job_with_a_restart_and_a_test_silo(tmp_path: Path) -> None:
     assert (run.outcome, outcomes(run).count("Abandoned")) == ("Complete", 1)
     for model in (run.model, *(result(run.path / "silos" / silo) for silo in study.data)):
         assert_equal(model, plain, atol=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("framework", "features"),
+    [*((name, "stopping") for name in FRAMEWORKS), ("lightning", "interval"), ("transformers", "steps")],
+)
+def test_a_trainer_validates_the_initial_model(framework: str, features: str, tmp_path: Path) -> None:
+    class Answered(BaseException):
+        pass
+
+    class EvaluatesFirst(PlayedSilo):
+        def answer(self, answer: Any, tensors: Iterable[tuple[str, Any]] = (), save: Any = None) -> None:
+            if self.task.kind == "evaluate":
+                raise Answered(answer)
+            self._next = replace(self._next, kind="evaluate", round=0)
+            super().answer(answer, ((name, np.zeros_like(array)) for name, array in tensors))
+
+    study = Study(tmp_path, [1])
+    with pytest.raises(Answered) as answered:
+        EvaluatesFirst().play(study, framework, features)
+    targets = study.rows[0][32:, 3]  # the job's model predicts zeros, unlike the one that the script has made
+    assert answered.value.args[0] == Validated(32, {"loss": pytest.approx(np.mean(targets**2), rel=1e-5)})
+
+
+@pytest.mark.process
+def test_the_validation_of_the_initial_model_does_not_change_the_training(tmp_path: Path) -> None:
+    """Lightning's validation draws a random number for its loader, which would change the order of the rows."""
+    study = Study(tmp_path, [1])
+    run = study.run("with_lightning.py", "{data}", evaluation={"initial": True})
+    assert (run.outcome, run.warnings) == ("Complete", [])
+    assert run.initial_metrics["loss"] > run.history[-1]["loss"]
+    expected = alone(study, "lightning", "")
+    for name, array in run.model.items():
+        np.testing.assert_allclose(array, expected[name], atol=1e-5)

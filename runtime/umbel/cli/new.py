@@ -20,6 +20,7 @@ from umbel.manifest.fields.app import MAX_NAME
 from umbel.manifest.fields.scalars import LABEL
 from umbel.report.units import quoted
 
+INITIAL_EVALUATION = "  evaluation: {initial: true}    # the model before round 1 is the baseline\n"
 TEMPLATES = ("script", "torch", "transformers", "lightning", "monai", "numpy", "sklearn")
 CLIENTS = ("numpy", "sklearn")
 SOURCES = resources.files("umbel.cli") / "templates"
@@ -131,6 +132,7 @@ def _files(template: str, name: str) -> dict[str, str]:
     features = "" if template == "transformers" else "    features: [age, pressure, weight, pulse]\n"  # texts have none
     lr = 0.003 if template == "transformers" else 0.1
     values = {"name": name, "suffix": _suffix(template), "features": features, "lr": lr}
+    values["evaluation"] = INITIAL_EVALUATION if template == "transformers" else ""  # whose users mostly fine-tune
     return {file: Template(source.read_text("utf-8")).substitute(values) for file, source in sources.items()}
 
 

@@ -35,6 +35,7 @@ from umbel.runner.progress import (
     ProgramPresenter,
     QuietPresenter,
     TerminalPresenter,
+    describe_results,
     measured,
 )
 from umbel.runner.remote import hosting
@@ -281,6 +282,9 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
             click.echo(f"ended before round {result.status.total}, because {result.status.message}")
     else:
         click.echo(f"Failed: {result.reason}", err=True)
+    if result.status is not None:
+        for line in describe_results(result.status.initial, result.status.history):
+            click.echo(line)
     for line in *scaling_lines(scaling(run, job)), *by_silo_lines(with_silos):
         click.echo(line)
     if written.model:

@@ -137,14 +137,15 @@ def check_job(
 ) -> None:
     """Raises JobRefused if an adapter could not train in this job. A silo would learn the strategy only in round 1.
 
-    ``training`` has fields of a round's context, and ``zeros`` for `Adapter.check_model`. ``made``: this call follows
-    `make`, so the model is checked too.
+    ``training`` has fields of a round's context, ``zeros`` for `Adapter.check_model`, and ``evaluates_initial``.
+    ``made``: this call follows `make`, so the model is checked too.
     """
     if not isinstance(app, Adapter | ScriptClient) or not training["rounds"]:
         return
     fields = dict(training)
     name = fields["strategy"]
     zeros = fields.pop("zeros", None)
+    evaluates_initial = fields.pop("evaluates_initial", False)
     pulls = strategies.has(name, Trait.PERSONAL_MODEL) and fields["strategy_parameters"].get("lambda")
     terms = GradientTerms(
         anchor={} if pulls else None, correction={} if strategies.has(name, Trait.PLAIN_SGD) else None
@@ -155,6 +156,8 @@ def check_job(
         app.check_job(job)
         if made:
             app.check_model(job, zeros)
+        if made and evaluates_initial and isinstance(app, ScriptClient):
+            app.check_initial_evaluation()
     except Unsupported as error:
         raise JobRefused(str(error)) from None
 

@@ -11,6 +11,7 @@ from typing import Any
 from umbel.aggregation.query import ALGORITHMS
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
+from umbel.common.script_command import INITIAL_VALIDATION
 from umbel.core.task_batch import JoinedJob
 from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS, MODEL_DIFFERENCES
 from umbel.tensors.frozen import patterns
@@ -18,7 +19,7 @@ from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Te
 from umbel.wire import umbel_pb2 as pb
 
 PROTOCOL_VERSIONS = (1,)
-TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, INT4, ALGORITHMS)  # for Hello
+TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, INT4, ALGORITHMS, INITIAL_VALIDATION)  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 
 

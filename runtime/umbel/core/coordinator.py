@@ -267,7 +267,7 @@ class Coordinator:
                 if action.reason != reasons.SCRIPTS_ENDED:  # that attempt has only found the end of the job
                     host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
             case do.OpenEvaluation():
-                recorder.open_evaluation()
+                recorder.open_evaluation(may_be_best=action.round > 0 or not engine.total)
             case do.CloseEvaluation():
                 host.queue(partial(self._close_evaluation, action))
             case do.Release():
@@ -350,7 +350,7 @@ class Coordinator:
         record = recorder.record_of(action.round, host.clock(), host.date())
         released = recorder.close_evaluation(record, action)
         value = recorder.better(released.values, action.comparison)
-        if value:
+        if value and not action.is_initial:
             await self._storage.keep_best(record, value)
         record.lap("evaluate", host.clock())
         self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise.get(LOSS, 0.0)))

@@ -164,8 +164,8 @@ class Recorder:
 
     # ---- evaluation
 
-    def open_evaluation(self) -> None:
-        self.evaluating = True
+    def open_evaluation(self, *, may_be_best: bool = True) -> None:
+        self.evaluating = may_be_best
         self._evaluation = EvaluationSums(self._job, self._releaser.reducer)
 
     def evaluation_counts(self, event: ev.EvaluationArrived) -> None:
@@ -180,6 +180,7 @@ class Recorder:
     def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> ReleasedMetrics:
         self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation.training)
+        record.is_initial = action.is_initial
         record.by_silo = self._evaluation.by_silo()
         record.external = self._evaluation.external()
         record.take("evaluate", released)

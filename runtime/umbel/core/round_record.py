@@ -13,6 +13,7 @@ from umbel.aggregation.release import ReleasedMetrics
 from umbel.rounds.actions import RoundOutcomes
 
 PHASES = ("gather", "train", "close", "checkpoint", "evaluate", "release")
+INITIAL_FILE = "initial.jsonl"  # beside history.jsonl, for the record of spec.evaluation.initial
 
 
 @dataclass
@@ -55,6 +56,7 @@ class RoundRecord:
     departures: dict[str, int] = field(default_factory=dict)
     by_silo: dict[str, dict[str, Any]] = field(default_factory=dict)
     external: dict[str, Any] = field(default_factory=dict)
+    is_initial: bool = False  # the record of spec.evaluation.initial, which is no round of the history; not saved
     mark: float = 0.0  # when the current phase began
     training_seconds: float = 0.0  # the sum for ``client_seconds`` while the round is open; not saved
     broadcast: float = 0.0  # seconds of ``train`` until all tasks were sent; not saved

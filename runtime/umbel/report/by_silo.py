@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from umbel.core.silo_results import accuracy_interval
 from umbel.privacy.counts import ACCURACY
+from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
 
@@ -56,22 +57,27 @@ def _cell(found: SiloResults, name: str) -> str:
     return f"{found.metrics[name]:.4g}" + (f" [{interval}]" if interval else "")
 
 
-def _title(record: Record) -> str:
+def _title(record: Record, model: str) -> str:
     what = "Results by silo" if record.by_silo else "Results of the test silos"
     missing = record.external.missing if record.external else 0
     without = f", without {missing} test silo{'s' if missing > 1 else ''} that did not evaluate" if missing else ""
-    return f"{what}, round {record.round}" + (" (the best model)" if record.best else "") + without
+    return what + model + without
 
 
 def by_silo_sections(records: Sequence[Record]) -> Iterator[str]:
-    for record in shown_records(records):
+    for record in select_results([record for record in records if record.by_silo or record.external], records):
         titles, *rows = rows_of(record)
-        yield section(_title(record), NOTE, [f'<figure class="wide">{table(titles, rows)}</figure>'])
+        yield section(
+            _title(record, f": {name_model(record, records)}"),
+            NOTE,
+            [f'<figure class="wide">{table(titles, rows)}</figure>'],
+        )
 
 
 def by_silo_lines(records: Sequence[Record]) -> Iterator[str]:
     for record in shown_records(records):
         rows = rows_of(record)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        yield f"{_title(record)}:"
+        model = f", round {record.round}" + (" (the best model)" if record.best else "")
+        yield f"{_title(record, model)}:"
         yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows) if rows[1:] else ["  none"]

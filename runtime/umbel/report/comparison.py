@@ -53,6 +53,7 @@ class ComparedRun:
     baseline: str = ""
     sites: Mapping[str, Mapping[str, Mapping[str, float]]] = field(default_factory=dict)
     warnings: Sequence[str] = ()
+    initial: Record | None = None  # with spec.evaluation.initial
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,7 +222,8 @@ def curve(runs: Sequence[ComparedRun], metric: str) -> Iterator[tuple[int, list[
 
     A round is left out if one of these runs was not evaluated there, as after the last round of a run that ended early.
     """
-    lines = [{r.round: found[metric] for r in run.records if metric in (found := headline(r))} for run in runs]
+    evaluations = ([run.initial, *run.records] if run.initial else run.records for run in runs)
+    lines = [{r.round: found[metric] for r in records if metric in (found := headline(r))} for records in evaluations]
     ends = [max(line, default=0) for line in lines]
     for round in sorted({round for line in lines for round in line}):
         going = [line for line, end in zip(lines, ends, strict=True) if end >= round]

@@ -17,6 +17,7 @@ from umbel.report.charts import Series
 from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
 from umbel.report.model_record import record_section
+from umbel.report.models import models_section, name_model
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
 from umbel.report.pooled import pooled_section
 from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric_names
@@ -60,20 +61,23 @@ class Report:
     advice: str = ASK_FOR_LOG  # what to do about a silo that has failed or was left out
     has_model: bool = False
     model_record: ModelRecord | None = None  # None for the model of an earlier release
+    initial: Record | None = None  # with spec.evaluation.initial
 
 
 def render(report: Report, *, only_results: bool = False) -> str:
     silos = silos_section(report.silos, report.advice)
     warned = bool(warnings(report.silos))
+    evaluations = [report.initial, *report.records] if report.initial else report.records
     sections = [
         *(f'<p class="bad">Warning: {html.escape(text)}.</p>' for text in report.warnings),
         _tiles(report),
         *(silos if warned else ()),
-        *_curves(report.records),
-        *by_silo_sections(report.records),
-        *pooled_section(report.records),
+        *models_section(evaluations),
+        *_curves(evaluations),
+        *by_silo_sections(evaluations),
+        *pooled_section(evaluations),
         *scaling_section(report.scaling),
-        *_spreads(report.records),
+        *_spreads(evaluations),
     ]
     if not only_results:
         sections += [
@@ -84,7 +88,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
             *([record_section(report.model_record)] if report.has_model else []),
         ]
     kind = {"Complete": "good", "Failed": "bad"}.get(report.outcome, "open")
-    footer = FOOTER if any(record.by_silo for record in report.records) else AGGREGATES_ONLY
+    footer = FOOTER if any(record.by_silo for record in evaluations) else AGGREGATES_ONLY
     return page(
         report.job, header(report.job, report.outcome or "Not ended", kind, _subtitle(report)), sections, footer
     )
@@ -116,8 +120,10 @@ def _tiles(report: Report) -> str:
     committed = [r for r in records if r.committed]
     values = final(records)
     noise = {name: f" ± {width:.2g}" for r in records[-1:] for name, width in r.noise.items()}
+    model = "last model" if report.total else "initial model"
     shown = [
-        (name, f"{values[name]:.4g}{noise.get(name, '')}") for name in sorted(values, key=lambda n: (n == LOSS, n))[:4]
+        (f"{name}, {model}", f"{values[name]:.4g}{noise.get(name, '')}")
+        for name in sorted(values, key=lambda n: (n == LOSS, n))[:4]
     ]
     if committed and not values and not shown_records(records):
         shown = [("final model", "not evaluated")]
@@ -171,9 +177,10 @@ def _curves(records: Sequence[Record]) -> Iterable[str]:
         else:
             figures.append(figure(name, report_charts.lines(series), [(s.name, s.css) for s in series]))
     if figures or flat:
+        start = " Round 0 is the initial model." if records[0].round == 0 else ""
         yield section(
             "Learning curve",
-            "By round: weighted means over its silos or devices, or values of their pooled data.",
+            f"By round: weighted means over its silos or devices, or values of their pooled data.{start}",
             [*figures, *flat],
         )
 
@@ -196,7 +203,7 @@ def _spreads(records: Sequence[Record]) -> Iterable[str]:
         [name, f"{spread['clients']:,.0f}", *(f"{spread[key]:.4g}" if key in spread else "–" for key in shown)]
         for name, spread in last.spread.items()
     ]
-    head = [f"round {last.round}", "clients", *(key.replace("Tenth", " tenth") for key in shown)]
+    head = [name_model(last, records), "clients", *(key.replace("Tenth", " tenth") for key in shown)]
     note = "All clients weigh the same. A band reaches from the mean of the lowest tenth to that of the highest."
     yield section("Spread over clients", note, [*figures, f'<figure class="wide">{table(head, rows)}</figure>'])
 

@@ -9,8 +9,9 @@ from typing import Any
 from umbel.aggregation.details import wilson
 from umbel.report import charts
 from umbel.report.charts import Series
+from umbel.report.models import name_model, select_results
 from umbel.report.parts import figure, section, table
-from umbel.report.records import Record
+from umbel.report.records import Record, describe_coarse_bins
 
 DIAGONAL = Series("diagonal", "c-gather", [(0.0, 0.0), (1.0, 1.0)])
 NOTE = (
@@ -20,19 +21,22 @@ NOTE = (
 
 
 def pooled_section(records: Sequence[Record]) -> Iterator[str]:
-    """Yields the section for the last model with such metrics, if there is one."""
-    for last in [record for record in records if record.pooled][-1:]:
+    """Yields a section for each of the initial, the best and the last model that has such metrics."""
+    for shown in select_results([record for record in records if record.pooled], records):
+        model = name_model(shown, records)
         rows = [
-            [name, f"{last.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in pooled.get("interval", ()))]
-            for name, pooled in last.pooled.items()
+            [name, f"{shown.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in pooled.get("interval", ()))]
+            for name, pooled in shown.pooled.items()
         ]
         figures = [figure("Values", table(["metric", "value", "interval"], rows), [])]
         for part, draw in (("matrix", _confusion), ("groups", _curves)):
             names: dict[str, list[str]] = {}  # metrics of the same predictions share their figures
-            for name in (name for name, pooled in last.pooled.items() if part in pooled):
-                names.setdefault(repr(last.pooled[name][part]), []).append(name)
-            figures += [made for same in names.values() for made in draw(", ".join(same), last.pooled[same[0]])]
-        yield section(f"Pooled data, round {last.round}", NOTE, figures)
+            for name in (name for name, pooled in shown.pooled.items() if part in pooled):
+                names.setdefault(repr(shown.pooled[name][part]), []).append(name)
+            figures += [made for same in names.values() for made in draw(", ".join(same), shown.pooled[same[0]])]
+        # An untrained model often gives all examples the same score, which is no fault.
+        notices = describe_coarse_bins(shown) if shown.round or len(records) == 1 else []
+        yield section(f"Pooled data: {model}", NOTE + "".join(f" Note that {text}." for text in notices), figures)
 
 
 def _confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from umbel.core.round_record import PHASES
 from umbel.errors import CliError
+from umbel.sdk.pooled import TOLERANCE
 
 LOSS = "loss"
 OUTCOMES = ("full", "partial", "declined", "rejected", "timedOut", "lost")
@@ -137,6 +138,11 @@ def read(path: Path) -> list[Record]:
     return parse_all(text, str(path))
 
 
+def read_initial(path: Path) -> Record | None:
+    """Returns the record of spec.evaluation.initial in its file; None if there is none."""
+    return next(iter(read(path)), None)
+
+
 def parse_all(text: str, name: str) -> list[Record]:
     """Returns all rounds in the text of a ``history.jsonl``, in order. ``name``: the file's name, for errors.
 
@@ -167,6 +173,26 @@ def incomplete(record: Record) -> list[str]:
     silos = record.evaluation.get("silos", 0)
     missing = record.evaluation.get("missing", 0)
     return [f"evaluated by {silos} of {silos + missing} silos"] if missing and record.evaluate else []
+
+
+def describe_coarse_bins(record: Record) -> list[str]:
+    """Returns a notice for each metric of the pooled data that its bins may have changed."""
+    return [
+        f"the pooled scores of {name} lie so close together that their bins can change it by more than {TOLERANCE}; "
+        "unless they are equal, spread them out in the same way in every silo"
+        for name, details in record.pooled.items()
+        if details.get("coarse")
+    ]
+
+
+def evaluated_metrics(record: Record) -> dict[str, float]:
+    """Returns what was measured on the round's model: by the silos, the test silos, and on a central test set."""
+    external = record.external.metrics if record.external else {}
+    return {
+        **record.evaluate,
+        **{f"{name} in test silos": value for name, value in external.items()},
+        **_tested(record),
+    }
 
 
 def labelled(record: Record) -> Mapping[str, float]:

@@ -203,6 +203,7 @@ class CloseEvaluation:
     silos: int = 0
     missing: int = 0
     comparison: Comparison = "Same"
+    is_initial: bool = False  # the evaluation of spec.evaluation.initial
 
 
 @value

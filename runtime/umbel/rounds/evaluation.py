@@ -8,6 +8,9 @@ from dataclasses import dataclass, field
 
 from umbel.sdk.pooled import Pooled
 
+# The protocol's reasons for declining that a further attempt would meet again.
+CODE_FAULTS = ("DECLINE_ERROR", "DECLINE_UNSUPPORTED", "DECLINE_DONE")
+
 
 @dataclass(slots=True)
 class EvaluationAttempt:
@@ -28,6 +31,8 @@ class EvaluationAttempt:
     test_silos: frozenset[str] = frozenset()
     tested: set[str] = field(default_factory=set)
     timeout: float = math.inf  # the one from which the deadline was computed
+    is_initial: bool = False  # it is that of spec.evaluation.initial
+    unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -63,10 +68,12 @@ class EvaluationAttempt:
         """Returns the silos known to be behind a metric. One that no silo names is derived from what all have sent."""
         return self._reporters.get(metric, self.counted)
 
-    def decline(self, silo: str) -> None:
+    def decline(self, silo: str, reason: str = "") -> None:
         if silo in self.awaited:
             self.awaited.remove(silo)
             self.declined.add(silo)
+            if reason in CODE_FAULTS:
+                self.unable.add(silo)
 
     def extend(self, timeout: float) -> bool:
         """Moves the deadline if ``timeout`` is longer than the evaluation's. Returns whether it has moved."""

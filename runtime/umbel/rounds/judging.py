@@ -10,6 +10,7 @@ from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.comparison import SiloSet
 from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.state import State
 
 CONFIRMATIONS = 3  # evaluations in a row at the target, after which silos that never evaluate are not waited for
@@ -20,11 +21,16 @@ def closing(state: State, evaluation: EvaluationAttempt) -> do.CloseEvaluation:
     counted = len(evaluation.counted)
     missing = max(0, state.membership.expected_evaluators() - counted)
     comparison = _compare(state, evaluation, keep.metric)[1] if keep else "Same"
-    return do.CloseEvaluation(evaluation.round, counted, missing, comparison)
+    return do.CloseEvaluation(evaluation.round, counted, missing, comparison, evaluation.is_initial)
 
 
 def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:
     """Take in the released metrics. Returns how the job ends because of them; None if it goes on."""
+    if evaluation.is_initial:
+        return _conclude_initial(state, evaluation, event)
+    initial = state.saved.initial
+    if initial is not None:
+        initial.compare(state.job, event, _compare(state, evaluation, initial.metric)[0].digest)
     only_evaluates = not state.terms.total and not state.saved.committed  # a total of 0 also ends a training
     if only_evaluates and not evaluation.counted and not evaluation.tested:
         fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
@@ -52,6 +58,21 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         if len(state.at_target) < state.membership.expected_evaluators() and stopping.confirmed < CONFIRMATIONS:
             return None
     return do.Finish("Complete", reasons.STOP_CONDITION_MET, met) if met else None
+
+
+def _conclude_initial(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:
+    """Fails the job if no silo's code can evaluate before it has trained. A sample of devices cannot fail a job."""
+    unable = len(evaluation.unable - evaluation.test_silos)
+    if state.job.spec.pool is None and 0 < unable == state.membership.expected_evaluators():
+        state.saved.evaluated = -1  # nothing was released, so a resumed job tries again
+        needs = "a script needs `attach` and a validation" if state.terms.has_script else "see their logs"
+        fault = f"none of {unable} silos can evaluate the initial model ({needs})"
+        message = f"spec.evaluation.initial: {fault}; correct the code, or leave this field out"
+        return do.Finish("Failed", reasons.NOTHING_EVALUATED, message)
+    initial = InitialEvaluation.of(state.job, event)
+    initial.silos = _compare(state, evaluation, initial.metric)[0].digest
+    state.saved.initial = initial
+    return None
 
 
 def _compare(state: State, evaluation: EvaluationAttempt, metric: str) -> tuple[SiloSet, do.Comparison]:

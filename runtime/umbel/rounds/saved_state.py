@@ -13,6 +13,7 @@ from typing import Any
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
+from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
 from umbel.rounds.stopping import EarlyStopping
@@ -72,6 +73,7 @@ class SavedState:
     pace: RoundPace = field(default_factory=RoundPace)
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
+    initial: InitialEvaluation | None = None
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
     edits: dict[str, tuple[float, float]] = field(default_factory=dict)  # name: (in the manifest, edited)
     outcome: str = ""
@@ -136,6 +138,7 @@ class SavedState:
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
+            **({"initial": asdict(self.initial)} if self.initial else {}),
             "partial_work": asdict(self.partial_work),
             "attendance": asdict(self.attendance),
             "round_seconds": list(self.pace.durations),
@@ -166,6 +169,7 @@ class SavedState:
             pace=RoundPace(list(data.get("round_seconds", ()))),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
+            initial=InitialEvaluation(**data["initial"]) if "initial" in data else None,
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},
             edits={name: (pair[0], pair[1]) for name, pair in data["edits"].items()},
         )

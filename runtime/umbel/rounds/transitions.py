@@ -173,6 +173,8 @@ def gathering_ends_at(state: State) -> float:
 def _open_round(state: State) -> bool:
     state.membership.send_to_rest(state.going_on())
     goal = state.terms.updates(state.membership.quorum_member_count())
+    if _initial_evaluation_due(state):
+        return _has_gathered(state, wanted=state.membership.expected_evaluators()) and _open_evaluation(state)
     if state.bound:
         if not all(map(state.membership.is_available, state.bound)):
             return False
@@ -370,6 +372,12 @@ def _evaluation_due(state: State) -> bool:
     return state.terms.may_evaluate and (committed % every == 0 or committed >= state.terms.total)
 
 
+def _initial_evaluation_due(state: State) -> bool:
+    """A job without rounds evaluates its initial model anyway, as its last one."""
+    is_asked = bool(state.job.spec.evaluation.initial) and state.terms.total > 0
+    return is_asked and state.terms.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
+
+
 def _open_evaluation(state: State) -> bool:
     busy = state.going_on()
     # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
@@ -378,6 +386,7 @@ def _open_evaluation(state: State) -> bool:
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
     evaluation.timeout = state.terms.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
+    evaluation.is_initial = _initial_evaluation_due(state)
     state.evaluation = evaluation
     if state.terms.noise is not None:
         state.saved.evaluations += 1

@@ -86,6 +86,8 @@ def _warnings(state: State) -> dict[str, str]:
     ended = bool(saved.outcome)
     warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=terms.timeout, ended=ended)
     warnings |= attendance_warnings(saved.attendance, terms.timeout, terms.evaluation_timeout, ended=ended)
+    if saved.initial is not None:
+        warnings |= saved.initial.warnings(ended=ended)
     if saved.lost_rounds:
         warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
     seconds_to_end = _seconds_to_end(state, state.now)

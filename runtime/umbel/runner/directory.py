@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from umbel.common.files import replace
+from umbel.core.round_record import INITIAL_FILE
 from umbel.errors import CliError
 from umbel.manifest.read import has_earlier_defaults
 from umbel.manifest.strategies import DEFAULTS_RELEASE
@@ -202,6 +203,10 @@ class RunDirectory:
     @property
     def history(self) -> Path:
         return self.server_state / "history.jsonl"
+
+    @property
+    def initial_evaluation(self) -> Path:
+        return self.server_state / INITIAL_FILE
 
     def checkpoints(self) -> list[Path]:
         """Returns the model files in the server's checkpoints, newest first."""

@@ -14,7 +14,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from umbel.report.records import LOSS, Record, final, incomplete, labelled
+from umbel.report.records import LOSS, Record, describe_coarse_bins, final, incomplete, labelled
 from umbel.report.units import in_rounds
 from umbel.rounds.reasons import PROGRAM_RUNNING
 from umbel.runner.status import Status
@@ -102,7 +102,7 @@ class NewRounds:
         self._last = told
 
     def new(self, status: Status) -> Iterator[Record]:
-        for record in status.history:
+        for record in status.released:
             if (record.round, record.attempt) > self._last:
                 self._last = (record.round, record.attempt)
                 yield record
@@ -110,9 +110,9 @@ class NewRounds:
 
 def line(record: Record, status: Status) -> str:
     """Returns a line like ``round 3/20   10/10 updates   loss 0.31   accuracy 0.94``."""
+    head = f"round {record.round}/{status.total}   {_updates(record)} updates{_shortfalls(record)}"
     parts = [
-        f"round {record.round}/{status.total}",
-        f"{_updates(record)} updates{_shortfalls(record)}",
+        "initial model" if record is status.initial else head,
         *(f"{name} {value:.4g}{_noise(record, name)}" for name, value in labelled(record).items()),
         *incomplete(record),
     ]
@@ -146,6 +146,16 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
     if any(record.external and (record.by_silo or record.external.metrics) for record in history[-1:]):
         shown = shown or ["evaluated in the test silos"]
     return ", ".join([in_rounds(rounds), *(shown or ["final model not evaluated"])])
+
+
+def describe_results(initial: Record | None, history: Sequence[Record]) -> Iterator[str]:
+    """Yields the lines that follow `measured`: the initial model's metrics, and notices about the last model's."""
+    if initial is not None and initial.evaluate:
+        values = sorted(initial.evaluate.items(), key=lambda item: item[0] == LOSS)
+        shown = [f"{name} {value:.4g}{_noise(initial, name)}" for name, value in values]
+        yield f"initial {', '.join([*shown, *incomplete(initial)])}"
+    for record in history[-1:]:
+        yield from describe_coarse_bins(record)
 
 
 class TerminalPresenter:
@@ -183,17 +193,20 @@ def _head(job: str, status: Status) -> RenderableType:
 
 
 def _table(status: Status) -> RenderableType:
-    shown = status.history[-ROUNDS_SHOWN:]
+    shown = [*([status.initial] if status.initial else []), *status.history[-ROUNDS_SHOWN:]]
     names = list(dict.fromkeys(name for record in shown for name in labelled(record)))
     table = Table(box=None, pad_edge=False, header_style="dim")
     for title in ("round", "updates", "seconds", *names):
         table.add_column(title, justify="right")
     for record in shown:
         values = labelled(record)
-        table.add_row(
+        cells = (
             str(record.round) if record.committed else f"{record.round} abandoned",
             _updates(record) + _shortfalls(record),
             f"{sum(record.seconds.values()):.1f}",
+        )
+        table.add_row(
+            *(("initial", "", "") if record is status.initial else cells),
             *(f"{values[name]:.4f}{_noise(record, name)}" if name in values else "–" for name in names),
         )
     return table

@@ -65,6 +65,7 @@ def _report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> report
         total=job.spec.rounds.total,
         settings=described,
         records=records.read(run.history),
+        initial=records.read_initial(run.initial_evaluation),
         energy=read(energy or run.energy),
         scaling=scaling(run, job),
         measured_kwh=run.measured_kwh,

@@ -58,6 +58,12 @@ class Status:
     warnings: Mapping[str, str] = field(default_factory=dict)
     seconds_to_end: float | None = None
     may_end_early: bool = False
+    initial: records.Record | None = None  # with spec.evaluation.initial
+
+    @property
+    def released(self) -> tuple[records.Record, ...]:
+        """The initial evaluation, if there is one, and the history."""
+        return (self.initial, *self.history) if self.initial else self.history
 
     @property
     def times_left(self) -> str:
@@ -87,6 +93,7 @@ def parse(data: Mapping[str, Any]) -> Status:
         seconds_to_end=None if to_end is None else float(to_end),
         may_end_early=bool(data.get("mayEndEarly")),
         history=tuple(records.parse(r) for r in data.get("history") or ()),
+        initial=records.parse(data["initial"]) if data.get("initial") else None,
         silos=tuple(silo_rows.read_all(data)),
     )
 

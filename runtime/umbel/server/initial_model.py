@@ -348,7 +348,13 @@ def training_of(job: FederatedJob, file: LoadedModel | None = None) -> dict[str,
     name = job.spec.strategy.name
     parameters = strategies.complete(name, job.spec.strategy.parameters) if name in strategies.STRATEGIES else {}
     zeros = file and [tensor for tensor, array in file.arrays.items() if not (array.flat[:1].any() or array.any())]
-    return {"strategy": name, "strategy_parameters": parameters, "rounds": job.spec.rounds.total, "zeros": zeros}
+    return {
+        "strategy": name,
+        "strategy_parameters": parameters,
+        "rounds": job.spec.rounds.total,
+        "zeros": zeros,
+        "evaluates_initial": bool(job.spec.evaluation.initial),
+    }
 
 
 def read_safetensors(path: Path) -> LoadedModel:

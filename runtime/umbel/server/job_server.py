@@ -18,6 +18,7 @@ from umbel.algorithms import with_forces
 from umbel.common import cores
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
+from umbel.core.round_record import INITIAL_FILE
 from umbel.core.spooled_model import SpooledModel
 from umbel.job import FederatedJob
 from umbel.provenance import origin
@@ -94,6 +95,7 @@ class JobServer:
             saved=released,
             traces=self._traces,
             silos=silos,
+            initial_file=_open_initial_file(job, options.state, released.get("initial")),
         )
         history = options.state / "history.jsonl"
         self._trackers = Trackers(job, options.uid, history, lambda text: log("tracking_failed", reason=text))
@@ -311,6 +313,13 @@ class JobServer:
 
     def _exposition(self, expires: float | None) -> bytes:
         return self._publication.exposition(self._driver.view(), self._sessions.earliest_expiry(), expires)
+
+
+def _open_initial_file(job: FederatedJob, state: Path, record: dict[str, Any] | None) -> History | None:
+    """``record``: the initial evaluation in the state file, which may come from the job that this one continues."""
+    if record is None and not job.spec.evaluation.initial:
+        return None
+    return History(state / INITIAL_FILE, [record] if record else [])
 
 
 def _global_model(job: FederatedJob, start: StartingState) -> GlobalModel:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from umbel.core.round_record import RoundRecord
@@ -18,7 +18,7 @@ class ReleasedRounds:
 
     ``rounds``: the records of the last rounds. ``bytes``: the sums of all rounds, by direction. ``latest``: the newest
     metrics, by phase. ``best``: the best model; {} if none is kept. ``curve``: the metrics of some rounds of the
-    whole job.
+    whole job. ``initial``: the record of spec.evaluation.initial; {} without one.
     """
 
     rounds: tuple[dict[str, Any], ...] = ()
@@ -26,25 +26,31 @@ class ReleasedRounds:
     latest: Mapping[str, Mapping[str, float]] = field(default_factory=lambda: {"train": {}, "evaluate": {}})
     best: Mapping[str, Any] = field(default_factory=dict)
     curve: tuple[Point, ...] = ()
+    initial: Mapping[str, Any] = field(default_factory=dict)
 
     def after(self, record: RoundRecord) -> ReleasedRounds:
         """Returns the released values once this round is among them."""
         values = {"train": dict(record.train), "evaluate": dict(record.evaluate)}
+        curve = extended(self.curve, {"round": record.round, **values})
+        if record.is_initial:
+            return replace(self, curve=curve, initial=record.to_json())
         return ReleasedRounds(
             (*self.rounds, record.to_json())[-ROUNDS_KEPT:],
             {"up": self.bytes["up"] + record.bytes_up, "down": self.bytes["down"] + record.bytes_down},
             {phase: values[phase] or self.latest[phase] for phase in values},
             record.best or self.best,
-            extended(self.curve, {"round": record.round, **values}),
+            curve,
+            self.initial,
         )
 
     def pooled_rounds(self) -> list[dict[str, Any]]:
         """Returns the records for the status, which the operator and trackers read: without results by silo."""
-        return [{key: value for key, value in record.items() if key != "bySilo"} for record in self.rounds]
+        return [without_silos(record) for record in self.rounds]
 
     def to_json(self) -> dict[str, Any]:
         lists = {"rounds": list(self.rounds), "curve": list(self.curve)}
-        return {**lists, "bytes": self.bytes, "latest": self.latest, "best": self.best}
+        initial = {"initial": self.initial} if self.initial else {}
+        return {**lists, **initial, "bytes": self.bytes, "latest": self.latest, "best": self.best}
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> ReleasedRounds:
@@ -52,4 +58,10 @@ class ReleasedRounds:
         if not data:
             return cls()
         curve = tuple(data["curve"]) if "curve" in data else curve_of(data["rounds"])
-        return cls(tuple(data["rounds"]), data["bytes"], data["latest"], data.get("best", {}), curve)
+        return cls(
+            tuple(data["rounds"]), data["bytes"], data["latest"], data.get("best", {}), curve, data.get("initial", {})
+        )
+
+
+def without_silos(record: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in record.items() if key != "bySilo"}

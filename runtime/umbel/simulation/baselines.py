@@ -69,6 +69,11 @@ class Baseline(ABC):
     def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
         total = self.plan.job.spec.rounds.total
         every = self.plan.job.spec.evaluation.every_rounds
+        if self.plan.job.spec.evaluation.initial and self.version == 0:
+            record = RoundRecord(0, 0, self.now, outcome="Committed", is_initial=True)
+            self._evaluate(record)
+            self._validated.clear()  # it must not stand in for a later validation that a script leaves out
+            yield record
         while self.version < total:
             record = RoundRecord(self.version + 1, 1, self.now, outcome="Committed", mark=self.now)
             trainers = self._train(record.round)
@@ -143,7 +148,7 @@ class Baseline(ABC):
             self.clients.published = {**self.clients.published, **released.values}
         missing = len(self.panel) - found.members
         record.evaluation = {"silos": found.members, "missing": missing, "examples": found.examples}
-        if not missing:
+        if not missing and not record.is_initial:
             value = better(self.plan.job, record.evaluate, self.best)
             if value:
                 record.best = {"round": record.round, **value}

@@ -10,6 +10,7 @@ from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial
+from umbel.client.scripts.client import ScriptClient
 from umbel.core import example_dp
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
@@ -91,9 +92,14 @@ def create_simulator(
 
 def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
     """Raises ClientError if the client cannot train in this job. ``made``: its `initial` has made a model."""
-    if plan.baseline:
-        return
     spec = plan.job.spec
+    if plan.baseline:
+        if made and spec.evaluation.initial and spec.rounds.total and isinstance(app, ScriptClient):
+            try:
+                app.check_initial_evaluation()
+            except Unsupported as error:
+                raise ClientError(str(error)) from error
+        return
     training = initial_model.training_of(plan.job, file)
     try:
         initial.check_job(app, training, spec.seed, spec.settings().common, spec.model.local_parameters, made=made)

@@ -334,7 +334,8 @@ class Simulator:
         record.best = {"round": record.round, **value}
 
     async def publish(self, record: RoundRecord, state: SavedState) -> None:
-        self._network.charge(record)
+        if not record.is_initial:  # as at a server, its download counts in round 1
+            self._network.charge(record)
         self._released.append(record)
 
     # ---- a checkpoint

@@ -79,8 +79,8 @@ def test_text_from_the_job_is_text() -> None:
 
 def test_the_final_result_is_the_last_evaluation() -> None:
     page = report(history(20))
-    assert "<dt>accuracy</dt><dd>0.975</dd>" in page
-    assert "<dt>loss</dt><dd>0.125</dd>" in page
+    assert "<dt>accuracy, last model</dt><dd>0.975</dd>" in page
+    assert "<dt>loss, last model</dt><dd>0.125</dd>" in page
     assert "<dt>rounds</dt><dd>20 of 20</dd>" in page
 
 
@@ -88,7 +88,7 @@ def test_a_final_model_that_was_not_evaluated_has_no_numbers_of_an_earlier_one()
     last = records.parse({"round": 3, "attempt": 1, "outcome": "Committed", "train": {"loss": 0.5}})
     page = report([*history(2), last])
     assert "<dt>final model</dt><dd>not evaluated</dd>" in page
-    assert "<dt>loss</dt>" not in page
+    assert "<dt>loss, last model</dt>" not in page
 
 
 def test_what_encoding_has_saved_and_changed() -> None:

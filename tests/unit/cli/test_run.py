@@ -228,7 +228,7 @@ def test_report_from_the_history_a_server_left(folder: Path) -> None:
     result = invoke("report", str(run.path))
     assert result.exit_code == 0, result.output
     page = run.report.read_text()
-    assert "<dt>accuracy</dt><dd>0.75</dd>" in page
+    assert "<dt>accuracy, last model</dt><dd>0.75</dd>" in page
     assert "<dt>strategy</dt><dd>FedAvg" in page
     assert "Complete" in page
 

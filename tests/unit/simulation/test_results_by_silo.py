@@ -106,7 +106,7 @@ def test_a_test_silo_changes_no_model_and_the_report_says_if_it_did_not_evaluate
         for silos in (TRAINING, [*TRAINING, *TEST_SILOS[:2]])
     )
     assert tested["evaluate"] == alone["evaluate"]
-    assert "round 5, without 1 test silo that did not evaluate" in (tmp_path / "5/report.html").read_text()
+    assert "last model (round 5), without 1 test silo that did not evaluate" in (tmp_path / "5/report.html").read_text()
 
 
 def test_a_job_that_only_evaluates_fails_if_its_only_site_cannot(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ import click
 
 from umbel.common import silo_rows
 from umbel.common.silo_rows import SiloRow
+from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest.preparation import KEPT
 from umbel.provenance.origin import FILE as ORIGIN
@@ -27,6 +28,7 @@ from umbel_operator.hub.reasons import TRAINING_WARNING
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 HISTORY = "job/history.jsonl"  # below the root of the volume
+INITIAL = f"job/{INITIAL_FILE}"
 
 
 async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, image: str, energy: Energy) -> Report:
@@ -48,6 +50,9 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     report = Report(
         volume.job, outcome, reason, total, shown, rounds, energy, silos=silos, scaling=scaling, warnings=warnings
     )
+    if job is None or job.spec.evaluation.initial or job.spec.continue_from:  # each reading takes a pod
+        lines = (await read_files(kube, volume, image, INITIAL)).decode(errors="replace")
+        report = replace(report, initial=next(iter(records.parse_all(lines, f"{volume.name}: {INITIAL}")), None))
     if not last:
         return report
     origin = origin_of(volume, await read_files(kube, volume, image, f"job/{ORIGIN}"))

@@ -115,6 +115,9 @@ def _learning(status: Object) -> Iterator[str]:
         curve = [point for point in status.get("curve") or () if name in (point.get(phase) or {})]
         first = f", from {curve[0][phase][name]:.4g} in round {curve[0]['round']}" if len(curve) > 1 else ""
         yield f"{name} {entry['value']:.4g}{first} ({'evaluation' if phase == 'evaluate' else 'training'})"
+    if phase != "evaluate":  # later, the curve of the evaluations begins with these
+        for entry in (status.get("initialMetrics") or [])[:METRICS_SHOWN]:
+            yield f"{entry['name']} {entry['value']:.4g} (initial model)"
     if not latest and any(entry.get("withheld") for entry in status.get("history") or ()):
         yield "none is released: they are not in spec.metrics, or too few silos or examples are behind them"
 

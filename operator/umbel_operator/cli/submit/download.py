@@ -58,4 +58,6 @@ async def _download_training(kube: Kube, job: Object, volume: volumes.ModelVolum
         await volumes.fetch(kube, volume, directory.best, image, best=True)
     directory.server_state.mkdir(parents=True, exist_ok=True)
     directory.history.write_bytes(await volumes.read_files(kube, volume, image, job_report.HISTORY))
+    if job["status"].get("initialMetrics"):
+        directory.initial_evaluation.write_bytes(await volumes.read_files(kube, volume, image, job_report.INITIAL))
     directory.report.write_text(render(await job_report.read_report(kube, volume, job, image, Energy())), "utf-8")

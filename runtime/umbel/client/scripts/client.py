@@ -88,6 +88,7 @@ class ScriptClient(Client):
         self._version = -1  # the newest one that the process has got
         self._last_training = (0, b"")  # the round of the last one, and the digest of its model
         self._waits_before_loop = False  # it has resumed at the top of a round, and has had no training since
+        self._validates_initial = False  # the last task was the evaluation of the initial model
         self._resumed = False
         self.lost_rounds = 0  # at the last training; see `count_lost_rounds`
         self.checkpoint: Path | None = None  # the folder that the script has written last, or resumes from
@@ -118,6 +119,7 @@ class ScriptClient(Client):
             raise Unsuitable(f"spec.app.script: {error}") from None
         model = process.started.model
         self._initial = model
+        self._has_trainer = process.started.has_trainer
         arrays |= {name: Buffer(arrays[name]) for name in model.buffers}
         sent = {name for names in model.tied if any(name in self.stored for name in names) for name in names}
         arrays |= {name: Frozen(arrays[name]) for name in model.frozen if name not in sent}
@@ -132,6 +134,14 @@ class ScriptClient(Client):
         """Raises Unsuitable if the model of `initial` cannot be trained with the job's strategy."""
         if _is_watched(job) and self._initial.addresses is None:
             raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
+
+    def check_initial_evaluation(self) -> None:
+        """Raises Unsuitable if the script that `initial` has run cannot evaluate the initial model."""
+        if not self._has_trainer:
+            raise Unsuitable(
+                "spec.evaluation.initial: a script with `rounds` has no validation before its first epoch; leave this "
+                "field out, or use a trainer with `attach`"
+            )
 
     # ---- in a silo
 
@@ -219,6 +229,12 @@ class ScriptClient(Client):
         # If the server has gone back to an earlier checkpoint, the script's work is that of a model that is gone.
         if version < self._version or self._has_other_model(task, parameters, ctx):
             self.close()
+        # A validation draws random numbers, and a trainer's callbacks count it. That of the initial model must not
+        # change the training, so no process does both.
+        validates_initial = task.kind == "evaluate" and version == 0 and ctx.role != "Evaluate"
+        if self._version >= 0 and validates_initial != self._validates_initial:
+            self.close()
+        self._validates_initial = validates_initial
         if task.kind == "finish" and self._waits_before_loop:  # see `_saved`
             self.close()
         resumes = self._version < 0 and checkpoints.is_in(ctx.state)

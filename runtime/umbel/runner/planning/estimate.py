@@ -119,6 +119,8 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     yield f"    training: at most {in_seconds(rounds.timeout_seconds)}; silos are told {grace} before the end"
     if evaluation.every_rounds:
         every = "every round" if evaluation.every_rounds == 1 else f"every {evaluation.every_rounds} rounds"
+        if evaluation.initial:
+            every = f"before round 1 and {every}"
         yield f"    evaluation {every}: at most {in_seconds(evaluation.timeout_seconds or 0)}"
     yield f"  the whole job: {rounds.total} rounds, at most {in_seconds(job.spec.active_deadline_seconds)}"
     if needs is not None:

@@ -98,7 +98,15 @@ class ComparisonRunner:
         found = records.read(run.history)
         variant.runs.append(
             ComparedRun(
-                seed, found, report, failure, energy.read(run.energy), plan.baseline, ended.sites, all_warnings(run)
+                seed,
+                found,
+                report,
+                failure,
+                energy.read(run.energy),
+                plan.baseline,
+                ended.sites,
+                all_warnings(run),
+                records.read_initial(run.initial_evaluation),
             )
         )
         replace(self.folder / PAGE, compare_page.render(self.variants, self.target, self.wanted).encode())

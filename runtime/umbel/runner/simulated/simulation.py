@@ -16,6 +16,7 @@ from typing import Any, Protocol, TypeVar
 from umbel.aggregation.departures import unexplained
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
+from umbel.common import files
 from umbel.core.round_record import RoundRecord
 from umbel.errors import CliError
 from umbel.manifest.checks.defaults import describe_defaults
@@ -24,6 +25,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
+from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
@@ -252,6 +254,8 @@ class _Progress:
         self._unseen = 0
         self._shown = 0.0
         self._last: records.Record | None = None
+        self._initial: records.Record | None = None
+        self._worse_than_initial = ""  # that warning, while it holds
         self._best: dict[str, Any] = {}
         self._faults = faults
         self._explained: set[str] = set()  # kinds of departures
@@ -277,8 +281,14 @@ class _Progress:
             for made in simulator.run(self.checkpoints.save_if_due):
                 self._keep_if_best(made)
                 record = made.to_json() | details(simulator, made, self._faults)
-                history.write(json.dumps(record, separators=(",", ":")) + "\n")
-                self._take(records.parse(record))
+                line = json.dumps(record, separators=(",", ":")) + "\n"
+                if made.is_initial:
+                    files.replace(self._run.initial_evaluation, line.encode(), durable=True)
+                    self._initial = records.parse(record)
+                    self._show()
+                else:
+                    history.write(line)
+                    self._take(records.parse(record))
             if isinstance(simulator, Simulator):
                 scripts.finish(simulator, self._faults)
         except KeyboardInterrupt:
@@ -353,8 +363,12 @@ class _Progress:
                 train=last.train if last else {},
                 evaluate=last.evaluate if last else {},
                 history=tuple(self._recent),
+                initial=self._initial,
             )
         )
+        if self._worse_than_initial and WORSE_THAN_INITIAL not in view.warnings:  # the model has recovered
+            self._run.facts.warnings.remove(self._worse_than_initial)
+        self._worse_than_initial = view.warnings.get(WORSE_THAN_INITIAL, "")
         for warning in view.warnings.values():
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)

@@ -185,7 +185,9 @@ def rewound_without_checkpoint(run: RunDirectory, note: Callable[[str], None]) -
     round 1, and says so. After an exception it is there again."""
     found = _checkpoints(run)
     pickled = [folder for folder in found if (folder / PICKLE).exists()]
-    results = [path for path in (run.history, *(run.path / name for name in COPIED)) if path.exists()]
+    results = [
+        path for path in (run.history, run.initial_evaluation, *(run.path / name for name in COPIED)) if path.exists()
+    ]
     left = pickled + results if found == pickled else pickled
     with tempfile.TemporaryDirectory(dir=run.server_state) as aside:
         for path in left:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import inspect
 import math
 from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,10 @@ def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., A
     rows = _rows(call.get("x"))
     examples = run.count("examples", range(_kept_rows(len(rows), split)) if split and rows is not None else rows)
     own = keras.tree.flatten(call.get("callbacks") or [])
-    call["callbacks"] = [KerasRounds(run, examples, held_out, own), *own]
+    call["callbacks"] = [
+        KerasRounds(run, examples, held_out, own, partial(_validate, run, model, call, held_out)),
+        *own,
+    ]
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
     return fit(**call)
@@ -71,6 +75,14 @@ def _held_out(run: TrainerRun, call: dict[str, Any]) -> int:
 
 
 def _test(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> Any:
+    while True:
+        _validate(run, model, call, held_out)
+        if not run.next_test():
+            return keras.callbacks.History()
+
+
+def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
+    """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
     data = call.get("validation_data")
     if data is None:
         arrays = (call["x"], call.get("y"), call.get("sample_weight"))
@@ -78,11 +90,8 @@ def _test(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> A
     x, y, weights = keras.utils.unpack_x_y_sample_weight(data)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
-    while True:
-        values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, held_out)], return_dict=True)
-        _pooled(run, model, held_out, values)
-        if not run.next_test():
-            return keras.callbacks.History()
+    values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, held_out)], return_dict=True)
+    _pooled(run, model, held_out, values)
 
 
 def _pooled(run: TrainerRun, model: Any, held_out: int, values: dict[str, Any]) -> dict[str, float]:
@@ -134,7 +143,7 @@ def _sent(variable: Any) -> Any:
 
 
 class KerasTest(keras.callbacks.Callback):  # type: ignore[misc]
-    """The callback of one `evaluate` in a test silo. Before it, the model may not be built."""
+    """The callback of one `evaluate` outside an epoch. Before that of a test silo, the model may not be built."""
 
     def __init__(self, run: TrainerRun, held_out: int) -> None:
         super().__init__()
@@ -150,9 +159,12 @@ class KerasTest(keras.callbacks.Callback):  # type: ignore[misc]
 class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
     """The first of the callbacks, so that the others see the global model and the pooled metrics."""
 
-    def __init__(self, run: TrainerRun, examples: int, held_out: int, others: list[Any]) -> None:
+    def __init__(
+        self, run: TrainerRun, examples: int, held_out: int, others: list[Any], validate: Callable[[], None]
+    ) -> None:
         super().__init__()
         self._run = run
+        self._validate = validate
         self._examples = examples
         self._held_out = held_out
         self._deciding = [callback for callback in others if isinstance(callback, DECIDING)]
@@ -171,6 +183,8 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         def save(path: Path) -> None:
             path.write_text(str(epoch))
 
+        if self._held_out and self._run.begin_initial_validation():
+            self._validate()
         self._run.begin_round(math.ceil((self.params["steps"] or 0) / self.model.steps_per_execution), save)
 
     def on_train_batch_end(self, batch: int, logs: Any = None) -> None:

@@ -1,8 +1,8 @@
 """Makes a round of each epoch of Lightning's `Trainer`, or of each ``val_check_interval`` of its batches.
 
 A callback has no public way to end an epoch so that its validation and its schedulers follow, or to resume at an
-epoch's start or at a certain batch. These use ``trainer.fit_loop``, and the tests of deadlines and restarts fail if
-that changes.
+epoch's start or at a certain batch, or to validate before the first epoch. These use ``trainer.fit_loop``, and the
+tests of deadlines, restarts and the initial model fail if that changes.
 """
 
 from __future__ import annotations
@@ -176,6 +176,12 @@ class LightningRounds(LightningValidations):
         if _repeats_first_batches(trainer):
             self._run.remark("same rows", SAME_ROWS)
 
+    def _validate_initial_model(self, trainer: Any) -> None:
+        """`Trainer.validate` would miss the held-out data that a module sets up only for the stage "fit"."""
+        if trainer.enable_validation and self._run.begin_initial_validation():
+            trainer.validating = True
+            trainer.fit_loop.epoch_loop.val_loop.run()
+
     def on_validation_start(self, trainer: Any, module: Any) -> None:
         self._run.end_round()
 
@@ -190,6 +196,7 @@ class LightningEpochs(LightningRounds):
     """Each epoch is a round, which ends early at its deadline."""
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
+        self._validate_initial_model(trainer)
         if self._run.resumed:  # Lightning takes the epoch before the checkpoint for unfinished
             _end_resuming(trainer)
         self._validated_after = trainer.val_check_batch
@@ -263,6 +270,7 @@ class LightningIntervals(LightningRounds):
         batches.fetched -= progress.current.completed  # Lightning is about to add them
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
+        self._validate_initial_model(trainer)
         if not self._run.training:
             self._begin_round(trainer)
         self._epoch_generators = default_generator_states()

@@ -236,6 +236,16 @@ class TrainerRun(ScriptRun):
 
     # ---- its validation
 
+    def begin_initial_validation(self) -> bool:
+        """Loads the initial model if the silo has to evaluate it, and returns whether the trainer should validate now.
+
+        Call it before `begin_round`. The silo ends this process afterward, and starts another one for round 1.
+        """
+        is_due = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
+        if is_due:
+            self.begin_test()
+        return is_due
+
     def next_test(self) -> bool:
         """In a test silo, answers the last task if the validation has not. Returns whether another model waits."""
         if self._epoch is not Epoch.REPORTED:

@@ -109,6 +109,8 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         steps = self._steps or math.ceil((length_of(train_dataloader) or 0) / args.gradient_accumulation_steps)
         end = state.global_step + steps - state.global_step % steps if steps else state.max_steps
         self.last_step = min(end, state.max_steps)
+        if args.eval_strategy != "no" and self._run.begin_initial_validation():
+            self._trainer.evaluate()
         self._run.begin_round(self.last_step - state.global_step if steps else 0, self._save)
 
     on_step_begin = on_epoch_begin

@@ -11,6 +11,7 @@ from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.common.failure import DATA, MEMORY, POLICY, Failure
 from umbel.common.job_code import COMPARES_CODE
+from umbel.common.script_command import INITIAL_VALIDATION
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.privacy.terms import CENSUS
@@ -72,6 +73,8 @@ class TrainingSession(MemberSession):
             return "INT4"
         if isinstance(self._driver.strategy, Algorithm) and ALGORITHMS not in hello.features:
             return "ALGORITHM"
+        if self._job.spec.evaluation.initial and self._job.spec.app.script and INITIAL_VALIDATION not in hello.features:
+            return "INITIAL_VALIDATION"
         reason = self._unapproved(hello)
         if reason:
             return reason

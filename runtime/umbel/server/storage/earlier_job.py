@@ -40,6 +40,9 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
     if SavedState.from_json(loaded.state["engine"]).is_closed:
         fault = "has ended with a closing round, after which its scripts cannot go on"
         raise _refusal(f"job {job.spec.continue_from} {fault}; start from its model with spec.model.initial")
+    if job.spec.evaluation.initial and loaded.info.round and "initial" not in loaded.state.get("board", {}):
+        fault = "has not evaluated its initial model, and this job begins after that"
+        raise _refusal(f"job {job.spec.continue_from} {fault}; leave spec.evaluation.initial out")
     check_compatible(job, loaded, continued=True)
     return loaded, earlier.state
 
@@ -72,6 +75,8 @@ def take_over(
         SavedState.from_json(loaded.state["engine"]), edits={}, stopping=EarlyStopping(), partial_work=UpdateCounts()
     )
     saved = replace(saved, inherited=saved.committed, some_ended=0, closing_asked=False, closing_round=0)
+    if not job.spec.evaluation.initial:
+        saved.initial = None
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     best = state.get("board", {}).get("best")

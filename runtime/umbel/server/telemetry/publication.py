@@ -2,7 +2,7 @@
 
 A round becomes visible in one step, when it is released. All of these, and the state file, are made from one record of
 the released rounds, so that they agree. Only the `SiloTable` is about single silos, and it is not in the metrics.
-Results by silo are only in ``history.jsonl`` and the state file.
+Results by silo are only in ``history.jsonl``, ``initial.jsonl`` and the state file.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
-from umbel.server.released_rounds import ReleasedRounds
+from umbel.server.released_rounds import ReleasedRounds, without_silos
 from umbel.server.storage.checkpoint import FULL, CheckpointInfo
 from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
@@ -81,6 +81,7 @@ class Publication:
         saved: Mapping[str, Any],
         traces: Traces | None = None,
         silos: SiloTable | None = None,
+        initial_file: History | None = None,
     ) -> None:
         self.silos = silos or SiloTable()
         self.ended_was_read = asyncio.Event()
@@ -90,6 +91,7 @@ class Publication:
         self._identity = {"job": job.metadata.name, "namespace": job.metadata.namespace, "uid": uid, "epoch": epoch}
         self._privacy = _privacy(job)
         self._history = history
+        self._initial_file = initial_file
         self._metrics = metrics
         self._traffic = traffic
         self._log = log
@@ -150,6 +152,11 @@ class Publication:
 
     def add(self, record: RoundRecord, traffic: Traffic) -> None:
         """Add the round to the state that is saved next. It is not visible before `publish`."""
+        if record.is_initial:  # round 1 trains the model that was fetched for it, so the bytes count there
+            self._between.up += traffic.up
+            self._between.down += traffic.down
+            self._stored = self._shown.after(record)
+            return
         if record.examples is not None:
             traffic.count_compression()
         record.bytes_up = traffic.up + self._between.up
@@ -163,8 +170,10 @@ class Publication:
         self._shown = self._shown.after(record)
         self._stored = self._shown
         self.silos.release()
+        file = self._initial_file if record.is_initial else self._history
+        assert file is not None
         try:
-            self._history.append(record.to_json())
+            file.append(record.to_json())
         except OSError as error:
             self.checkpoint_failed("disk_full" if error.errno in FULL else "io_error")
         self._metrics.publish_round(record, traffic.residences)
@@ -224,6 +233,7 @@ class Publication:
             **({"mayEndEarly": True} if self._may_end_early else {}),
             "metrics": self._shown.latest,
             "history": self._shown.pooled_rounds(),
+            **({"initial": without_silos(self._shown.initial)} if self._shown.initial else {}),
             "curve": list(self._shown.curve),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob
 from umbel.manifest.errors import Fault, JobError
 from umbel.server.tracking import mlflow, tensorboard
@@ -146,9 +147,15 @@ class _Follower(threading.Thread):
 
     def _catch_up(self, tracker: Tracker) -> None:
         while lines := self._unread():
-            records = map(json.loads, lines)
+            records = map(json.loads, lines if self._offset else [*self._read_initial(), *lines])
             tracker.log([point_of(record) for record in records if record["outcome"] == "Committed"])
             self._offset += sum(map(len, lines))
+
+    def _read_initial(self) -> list[bytes]:
+        """Returns the line of spec.evaluation.initial, if there is one. It is written before the history's first."""
+        file = self._history.with_name(INITIAL_FILE)
+        lines = file.read_bytes().splitlines(keepends=True) if file.exists() else []
+        return [line for line in lines[-1:] if line.endswith(b"\n")]
 
     def _unread(self) -> list[bytes]:
         """The last line may be half written."""

@@ -1,0 +1,56 @@
+"""The models that a report tells apart: the initial one, the one that ``spec.model.keep`` has kept, and the last."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from umbel.report.parts import section, table
+from umbel.report.records import LOSS, Record, evaluated_metrics, incomplete
+
+CHOSEN = "spec.model.keep has chosen the best of the trained models by these evaluations, so its values are optimistic."
+
+
+def find_best(records: Sequence[Record]) -> Record | None:
+    """Returns the round whose model is kept. ``best`` marks each round that was the best one at its time."""
+    return next((record for record in reversed(records) if record.best), None)
+
+
+def select_results(candidates: Sequence[Record], records: Sequence[Record]) -> list[Record]:
+    """Returns those ``candidates`` that are of the initial or the best model, and the newest one."""
+    best = find_best(records)
+    return [record for record in candidates if record.round == 0 or record is best or record is candidates[-1]]
+
+
+def name_model(record: Record, records: Sequence[Record]) -> str:
+    """Returns a name like ``best model (round 3)``. ``records``: those of the whole job."""
+    if record.round == 0:
+        return "initial model"
+    roles = []
+    if record is find_best(records):
+        roles.append("best")
+    if not any(other.committed and other.round > record.round for other in records):
+        roles.append("last")
+    return f"{' and '.join(roles)} model (round {record.round})" if roles else f"model of round {record.round}"
+
+
+def models_section(records: Sequence[Record]) -> Iterator[str]:
+    """Yields the table that compares the models, unless the job knows only its last one."""
+    shown = select_results([record for record in records if record.committed], records)
+    best = find_best(records)
+    if len(shown) < 2 and best is None:
+        return
+    names = list(dict.fromkeys(name for record in shown for name in evaluated_metrics(record)))
+    names.sort(key=lambda name: name != LOSS)
+    rows = [
+        [", ".join([name_model(record, records), *incomplete(record)]), *(_format_value(record, n) for n in names)]
+        for record in shown
+    ]
+    yield section("Models", CHOSEN if best else "", [f'<figure class="wide">{table(["model", *names], rows)}</figure>'])
+
+
+def _format_value(record: Record, name: str) -> str:
+    values = evaluated_metrics(record)
+    if name not in values:
+        return "–"
+    noise = f" ± {record.noise[name]:.2g}" if name in record.noise else ""
+    return f"{values[name]:.4g}{noise}"

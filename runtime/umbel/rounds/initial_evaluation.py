@@ -1,0 +1,74 @@
+"""Compares each evaluation with that of the initial model, if ``spec.evaluation.initial`` has asked for one.
+
+The comparison only warns. It has no part in ``model.keep``, ``stopWhen`` or divergence, so a job trains the same rounds
+with and without it.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import LOSS
+from umbel.rounds.events import Evaluated
+from umbel.rounds.stopping import NOISE_WIDTHS, RISE
+
+# The kinds of warnings, which are also reasons of the job's condition.
+WORSE_THAN_INITIAL = "WorseThanInitial"
+NO_INITIAL_METRICS = "NoInitialMetrics"
+
+FAR_WORSE = 0.25  # of the initial value, if both were measured on the same silos
+WORSE_IN_A_ROW = 3  # evaluations, before a running job warns: a fine-tuning may dip at first
+
+
+@dataclass(slots=True)
+class InitialEvaluation:
+    """The initial model's value of one metric, and how the later models compare with it.
+
+    Attributes:
+        metric: The loss, or without one the metric of ``model.keep``. Empty if neither was released.
+        silos: The digest of the silos behind ``value``. Empty for a sample of devices.
+        is_missing: The training silos have released no metric at all.
+    """
+
+    metric: str = ""
+    value: float = 0.0
+    silos: str = ""
+    is_missing: bool = False
+    worse_in_a_row: int = 0
+
+    @classmethod
+    def of(cls, job: FederatedJob, event: Evaluated) -> InitialEvaluation:
+        names = [LOSS]
+        if job.spec.model.keep and not job.spec.privacy.differential_privacy:  # only the loss's noise is known here
+            names.append(job.spec.model.keep.metric)
+        for name in names:
+            if name in event.metrics:
+                return cls(name, event.metrics[name])
+        return cls(is_missing=not event.metrics)
+
+    def compare(self, job: FederatedJob, event: Evaluated, silos: str) -> None:
+        """Takes in a later evaluation. ``silos``: the digest of those behind its value."""
+        if self.metric not in event.metrics and self.metric not in event.infinite:
+            return
+        direction = next((metric.direction for metric in job.spec.metrics if metric.name == self.metric), 0)
+        worse_by = direction * (self.value - event.metrics.get(self.metric, math.inf))
+        # Other silos or devices have other data, which alone can explain a smaller difference.
+        share = FAR_WORSE if silos and silos == self.silos else RISE
+        is_far_worse = worse_by > max(share * abs(self.value), NOISE_WIDTHS * event.loss_noise)
+        self.worse_in_a_row = self.worse_in_a_row + 1 if is_far_worse else 0
+
+    def warnings(self, *, ended: bool) -> dict[str, str]:
+        if self.is_missing:
+            return {
+                NO_INITIAL_METRICS: "spec.evaluation.initial: the initial model has no metrics; check the silos' logs, "
+                "spec.evaluation.timeoutSeconds and the privacy thresholds"
+            }
+        if self.worse_in_a_row >= (1 if ended else WORSE_IN_A_ROW):
+            return {
+                WORSE_THAN_INITIAL: f"the last model is far worse than the initial one, whose {self.metric} was "
+                f"{self.value:.4g}; check each silo's data and labels, and try a lower learning rate, in the silos or "
+                "in spec.strategy.parameters"
+            }
+        return {}
