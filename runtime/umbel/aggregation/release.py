@@ -116,7 +116,8 @@ class MetricTotal:
     def details(self, least: int) -> dict[str, Any]:
         """Several labels for one example, such as pixels, are not independent, and one example could fill a cell."""
         (kind,) = self.kinds
-        return details(kind, self.cells, least) if pooled.size_of(kind, self.cells) == self.examples else {}
+        shown = details(kind, self.cells, least) if pooled.size_of(kind, self.cells) == self.examples else {}
+        return shown | {"coarse": True} if pooled.has_coarse_bins(kind, self.cells) else shown
 
 
 @dataclass

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.sdk import confusion, pooled
 from umbel.sdk.arrays import as_array
-from umbel.sdk.pooled import CLASSES, TOLERANCE, Floats, Pooled
+from umbel.sdk.pooled import CLASSES, Floats, Pooled
 from umbel.tensors.layout import Array
 
 Label = int | Literal["macro", "foreground"] | None
@@ -147,16 +147,7 @@ def curve(name: str, labels: Any, scores: Any) -> Pooled:
     require_one_column(name, labels)
     _not_one_hot(name, labels)
     labels = _classes(name, flat, 2, "for one class against the rest, give labels == CLASS")
-    made = Pooled.of(name, _counted(2 * pooled.bins_of(scores) + labels))
-    made.coarse = abs(made - pooled.of_ranks(name, *_by_rank(labels, scores))) > TOLERANCE
-    return made
-
-
-def _by_rank(labels: Array, scores: Floats) -> tuple[Floats, Floats]:
-    """Returns the numbers of negative and positive examples for each score, from the highest down, without bins."""
-    ranks = np.unique(-scores, return_inverse=True)[1]
-    negatives, positives = (np.bincount(ranks, labels == label).astype(np.float64) for label in (0, 1))
-    return negatives, positives
+    return Pooled.of(name, _counted(2 * pooled.bins_of(scores) + labels))
 
 
 def one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Pooled:
@@ -180,10 +171,7 @@ def one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Poole
     if scores.min() < 0 or scores.max() > 1 or abs(scores.sum(axis=1) - 1).max() > 0.02:  # allows for bfloat16
         raise input_error(name, "each row of scores has to be probabilities whose sum is 1; apply softmax to logits")
     positive = labels[:, None] == np.arange(count)
-    made = Pooled.of(kind, _counted((2 * pooled.bins_of(scores) + positive) * count + np.arange(count)))
-    exact = pooled.one_vs_rest(kind, [_by_rank(*columns) for columns in zip(positive.T, scores.T, strict=True)])
-    made.coarse = abs(made - exact) > TOLERANCE
-    return made
+    return Pooled.of(kind, _counted((2 * pooled.bins_of(scores) + positive) * count + np.arange(count)))
 
 
 def squared_errors(name: str, targets: Floats, predictions: Floats) -> Pooled:

@@ -34,6 +34,7 @@ PROBABILITY_KEYS = 2**15  # the key of a probability's cell is closer to 0 than 
 BINS = 512  # for one unit of a probability's logit
 FINEST = 1e-12  # scores that are closer to 0 or 1 are not told apart, nor those beyond its inverse
 TOLERANCE = 0.001  # by which bins may change the area under a curve without a notice
+CROWDED_BINS = 16  # normal scores whose middle 90 % span more bins lose less than that
 
 Cells = Mapping[int, float]
 Sums = Mapping[int, Any]  # integers and fractions, which are added without rounding
@@ -45,12 +46,10 @@ class Pooled(float):
 
     Attributes:
         cells: The counts and sums that the silo sends. It is empty for a mean without values.
-        coarse: Whether binning the scores may have changed the value.
     """
 
     kind: str
     cells: Cells
-    coarse = False
 
     @classmethod
     def of(cls, kind: str, cells: Cells) -> Pooled:
@@ -71,9 +70,7 @@ class Pooled(float):
             return made
         if kind in ERRORS:
             sums = {**sums, 2: sums[2] / sums[0], 3: sums[3] - sums[2] ** 2 / sums[0]}
-        made = cls.of(kind, {key: float(number) for key, number in sums.items()})
-        made.coarse = any(_tied_share(*ranked(histogram)[1:]) / 2 > TOLERANCE for histogram in histograms(kind, sums))
-        return made
+        return cls.of(kind, {key: float(number) for key, number in sums.items()})
 
 
 def classes_of(kind: str) -> int:
@@ -193,6 +190,22 @@ def ranked(sums: Sums) -> tuple[NDArray[np.int64], Floats, Floats]:
     bins, places = np.unique(-(keys >> 1), return_inverse=True)
     negatives, positives = (np.bincount(places, counts * (keys & 1 == label)).astype(np.float64) for label in (0, 1))
     return -bins, negatives, positives
+
+
+def has_coarse_bins(kind: str, sums: Sums) -> bool:
+    """Whether the scores of a curve crowd into so few bins that these may change its area by more than `TOLERANCE`.
+
+    Ties alone do not show that: a small tree has many, since its scores are equal, and its bins lose nothing.
+    """
+    for histogram in histograms(kind, sums):
+        bins, negatives, positives = ranked(histogram)
+        if _tied_share(negatives, positives) / 2 > TOLERANCE:
+            # Both classes weigh the same, as they do in the area.
+            shares = np.cumsum(negatives / negatives.sum() + positives / positives.sum()) / 2
+            highest, lowest = bins[np.searchsorted(shares, [0.05, 0.95])]
+            if highest - lowest <= CROWDED_BINS:
+                return True
+    return False
 
 
 def _tied_share(negatives: Floats, positives: Floats) -> float:

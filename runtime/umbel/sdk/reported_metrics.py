@@ -40,7 +40,6 @@ class Remark(NamedTuple):
     text: str
 
 
-COARSE = "the scores of metric %s lie so close together that their bins can change it by more than 0.001 in this silo"
 NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")
 
 
@@ -157,8 +156,6 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
 
 
 def _of_pooled(name: str, value: Pooled) -> Iterator[Remark]:
-    if value.coarse:
-        yield Remark(f"{name} coarse", COARSE % name)
     if not value.cells:
         text = f"metric {name} has no values in this silo, which therefore does not count towards its privacy.minCohort"
         yield Remark(f"{name} empty", text)

@@ -149,8 +149,9 @@ def test_batch_by_batch_gives_the_value_of_all_rows(size):
 
 
 def test_totals_tell_of_scores_that_are_too_close():
-    assert not fed(metrics.auc, LABELS == 1, SCORES[:, 1], size=100).coarse
-    assert fed(metrics.auc, LABELS == 1, 0.6 + SCORES[:, 1] / 1e5, size=100).coarse
+    for scores, is_coarse in ((SCORES[:, 1], False), (0.6 + SCORES[:, 1] / 1e5, True)):
+        values = [fed(metrics.auc, LABELS[rows] == 1, scores[rows], size=100) for rows in SILOS]
+        assert ("coarse" in in_plain(values).pooled["m"]) == is_coarse
 
 
 @pytest.mark.parametrize("dtype", [np.uint8, np.float32, bool])

@@ -135,12 +135,15 @@ def test_pixels_give_a_value_but_no_counts():
     assert (found.values, found.pooled) == ({"m": 1.0}, {"m": {}})
 
 
-def test_only_scores_that_are_too_close_get_a_notice():
-    def remarks(scores):
-        return valid_metrics({"auc": metrics.auc(LABELS, scores)}, {"auc": (0, 1)}, "evaluate")[1]
-
-    assert not remarks(SCORES)
-    assert "lie so close together" in remarks(0.6 + LOGITS / 1e5)[0].text
+@pytest.mark.parametrize(
+    "scores",
+    [SCORES, SCORES.round(1), SCORES.round(), 0.5 + LOGITS / 100, 0.6 + LOGITS / 1e4, 0.6 + LOGITS / 1e5],
+    ids=["healthy", "a tree's", "classes", "barely trained", "a few bins", "one bin"],
+)
+def test_only_pooled_scores_whose_bins_change_the_area_get_a_notice(scores):
+    pooled = released(metrics.auc, LABELS, scores)
+    error = abs(pooled.values["m"] - central.roc_auc_score(LABELS, scores))
+    assert ("coarse" in pooled.pooled["m"]) == (error > 0.001)
 
 
 @pytest.mark.parametrize(
