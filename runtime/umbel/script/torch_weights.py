@@ -9,7 +9,7 @@ from typing import Any
 import torch
 
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
-from umbel.frameworks.torch.tensors import as_received, as_sent, by_plain_name, names_by_tensor, refuse_sharded
+from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
 from umbel.script.errors import ScriptError
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.script.weights import Named, Weights
@@ -30,14 +30,14 @@ class TorchWeights(Weights):
         if isinstance(module, torch.nn.parallel.DistributedDataParallel):
             module = module.module
         self._module = module
-        self._first = {name: tensor for name, tensor in by_plain_name(module).items() if tensor.isfinite().all()}
+        self._first = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if tensor.isfinite().all()}
         parameters = set(module.parameters())
         buffers = {name for name, tensor in self._first.items() if tensor not in parameters}
         adapted = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
         frozen = {name for name, tensor in self._first.items() if tensor in adapted and not tensor.requires_grad}
         self.description = ModelDescription(
             {name: (*tensor.shape, *([2] if tensor.is_complex() else [])) for name, tensor in self._first.items()},
-            names_by_tensor(self._first),
+            group_tied_names(self._first),
             buffers,
             frozen,
             {name: tensor.data_ptr() for name, tensor in self._first.items()},
@@ -45,7 +45,7 @@ class TorchWeights(Weights):
 
     def _tensors(self) -> dict[str, torch.Tensor]:
         """Pruning gives a parameter another name, and moving the module replaces its buffers."""
-        present = by_plain_name(self._module)
+        present = unwrapped_state_dict(self._module)
         tensors = {name: present.get(name, first) for name, first in self._first.items()}
         known = set(tensors.values())
         if self._dtypes:  # the job's model is known
@@ -86,4 +86,4 @@ class TorchWeights(Weights):
 
     def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
         corrected = [name for name, tensor in self._tensors().items() if tensor in self._steps.corrected]
-        return self._steps.deepest, corrected, self._context._progress.remarks
+        return self._steps.max_per_parameter, corrected, self._context._progress.remarks

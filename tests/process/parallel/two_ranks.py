@@ -18,8 +18,8 @@ from transformers import LlamaConfig, LlamaForCausalLM, Trainer, TrainingArgumen
 
 import umbel
 from umbel.client.initial import make
-from umbel.frameworks.torch.empty_module import without_weights
-from umbel.frameworks.torch.parallel.building import distributed
+from umbel.frameworks.torch.empty_module import build_without_weights
+from umbel.frameworks.torch.parallel.building import distribute_module
 from umbel.frameworks.torch.parallel.group import RankGroup
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import seed_globals
@@ -156,13 +156,14 @@ def a_trainer_gives_the_weights_of_the_plain_one(ctx):
 
 def other_ranks_get_their_weights_from_the_first(ctx):
     before = psutil.Process().memory_info().rss
-    module = without_weights(lambda: nn.Linear(10_000, 10_000))
+    module = build_without_weights(lambda: nn.Linear(10_000, 10_000))
     assert psutil.Process().memory_info().rss - before < module.weight.nbytes / 10
 
     torch.manual_seed(0)
     expected = Network().state_dict()
     torch.manual_seed(0)
-    module = distributed(without_weights(Network) if ctx.rank else Network(), lambda _: None, RankGroup(ctx))
+    network = Network() if ctx.rank == 0 else build_without_weights(Network)
+    module = distribute_module(network, wrap=lambda _: None, group=RankGroup(ctx))
     torch.testing.assert_close(module.state_dict(), expected)
 
 

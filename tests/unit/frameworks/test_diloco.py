@@ -11,7 +11,7 @@ import pytest
 import torch
 
 import umbel
-from umbel.frameworks.torch.inner_optimizer import continued
+from umbel.frameworks.torch.inner_optimizer import carry_state
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
@@ -75,7 +75,7 @@ def test_the_result_is_that_of_the_paper(tmp_path: Path, app: str) -> None:
 def test_two_optimizers_cannot_share_one_state() -> None:
     module = torch.nn.Linear(1, 1)
     first, second = (torch.optim.Adam(module.parameters()) for _ in range(2))
-    with continued(module, {}, Context(strategy="DiLoCo"), kept=False):
+    with carry_state(module, {}, Context(strategy="DiLoCo"), kept=False):
         first.step()
         with pytest.raises(Unsupported, match="two optimizers of one class train 'weight'"):
             second.step()

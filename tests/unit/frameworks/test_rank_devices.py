@@ -60,7 +60,7 @@ def test_each_rank_takes_its_gpu_and_the_vendors_backend(monkeypatch, kind):
     (store := dist.HashStore()).set("umbel/gpu/0", "second")
     backends = []
     monkeypatch.setattr(group, "os", SimpleNamespace(environ={}))
-    monkeypatch.setattr(group.RankGroup, "_store", lambda *_: store)
+    monkeypatch.setattr(group.RankGroup, "_open_store", lambda *_: store)
     monkeypatch.setattr(dist, "is_initialized", lambda: False)
     monkeypatch.setattr(dist, "init_process_group", lambda backend, **_: backends.append(backend))
     monkeypatch.setattr(dist, "new_group", lambda backend: None)

@@ -10,7 +10,7 @@ from torch import nn
 from torch.func import functional_call, grad, vmap
 from torch.nn.functional import cross_entropy
 
-from umbel.frameworks.torch.vmap_convolutions import ForImages, neighboring_channels
+from umbel.frameworks.torch.vmap_convolutions import ChannelsLastMode, to_channels_last
 
 pytestmark = pytest.mark.frameworks
 
@@ -48,9 +48,9 @@ def test_gradients_and_scores_are_the_same(layers: list[Any]) -> None:
 
     gradients = vmap(grad(lambda of_one, x, y: cross_entropy(scores(of_one, x), y)))
     usual, expected = gradients(weights, images, labels), vmap(scores)(weights, images)
-    with ForImages():
-        found = gradients(weights, neighboring_channels(images), labels)
-        torch.testing.assert_close(vmap(scores)(weights, neighboring_channels(images)), expected)
+    with ChannelsLastMode():
+        found = gradients(weights, to_channels_last(images), labels)
+        torch.testing.assert_close(vmap(scores)(weights, to_channels_last(images)), expected)
     for name, values in usual.items():
         torch.testing.assert_close(found[name], values)
 
@@ -58,12 +58,12 @@ def test_gradients_and_scores_are_the_same(layers: list[Any]) -> None:
 def test_the_first_of_equal_values_gets_the_gradient() -> None:
     images = torch.zeros(CLIENTS, 1, 2, 4, 4)
     pool = nn.MaxPool2d(2)
-    with ForImages():
-        found = vmap(grad(lambda x: pool(x).sum()))(neighboring_channels(images))
+    with ChannelsLastMode():
+        found = vmap(grad(lambda x: pool(x).sum()))(to_channels_last(images))
     assert torch.equal(found, vmap(grad(lambda x: pool(x).sum()))(images))
     assert found[0, 0, 0].tolist() == [[1, 0, 1, 0], [0] * 4, [1, 0, 1, 0], [0] * 4]
 
 
 def test_inputs_without_three_dimensions_stay_as_they_are() -> None:
     rows = torch.randn(CLIENTS, 5, 7)
-    assert neighboring_channels(rows) is rows
+    assert to_channels_last(rows) is rows

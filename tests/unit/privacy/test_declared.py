@@ -43,7 +43,7 @@ def accuracy(model, batches):
 def test_a_person_counts_once_in_the_accuracy_and_in_the_numbers_of_examples():
     x = torch.zeros(10, 6)
     silo = declared()
-    predicted = int(silo.app._made[0]._module(x).argmax(1)[0])
+    predicted = int(silo.app._module_slot[0].module(x).argmax(1)[0])
     y = torch.tensor([predicted] * 8 + [(predicted + 1) % 3] * 2)
     data = TensorDataset(x, y, torch.tensor([1] * 7 + [2, 2, 3]))
     silo = declared(loader=DataLoader(data, 2), persons=lambda dataset: dataset.tensors[2])
@@ -89,7 +89,7 @@ def counting(rows, batch_size, persons=None, **loading):
 
 def test_each_person_is_in_each_batch_by_chance_with_all_rows(monkeypatch):
     """With 20 persons and a rate of 1/10, an eighth of the batches are empty, and a third have several parts."""
-    monkeypatch.setattr(clipping, "MOST_UNITS", 2)
+    monkeypatch.setattr(clipping, "MAX_UNITS", 2)
     silo = counting(torch.eye(40), 2, lambda dataset: np.arange(40) % 20)
     counts = 2 * np.concatenate([silo.fit(round_=number)["weight"] for number in range(1, 21)])
     assert silo.progress.done == 10
@@ -98,7 +98,7 @@ def test_each_person_is_in_each_batch_by_chance_with_all_rows(monkeypatch):
 
 
 def test_a_worker_loads_a_batch_in_parts(monkeypatch):
-    monkeypatch.setattr(clipping, "MOST_UNITS", 2)
+    monkeypatch.setattr(clipping, "MAX_UNITS", 2)
     np.testing.assert_allclose(counting(torch.eye(7), 7, num_workers=1).fit()["weight"], 1, atol=1e-5)
 
 

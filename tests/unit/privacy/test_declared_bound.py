@@ -138,7 +138,7 @@ def summed(rows, model=network, loss=classifying, collate_fn=None, persons=None)
     """Returns the sum of one step on all rows, without noise, and the module as it was before."""
     loader = DataLoader(rows, 100, collate_fn=collate_fn)
     silo = declared(model, loss, loader, lambda it: torch.optim.SGD(it.parameters(), 1.0), persons)
-    after, module = silo.fit(clip=CLIP), silo.app._made[0]._module
+    after, module = silo.fit(clip=CLIP), silo.app._module_slot[0].module
     module.load_state_dict({name: torch.tensor(array) for name, array in silo.model.items()}, strict=False)
     trained = [name for name, parameter in module.named_parameters() if parameter.requires_grad]
     assert all(np.array_equal(after[name], silo.model[name]) for name in silo.model.keys() - trained)
@@ -190,10 +190,10 @@ def test_the_log_says_when_vmap_cannot_be_used(case, vectorized, caplog):
 
 def test_no_gradient_of_a_wide_layer_is_built_for_an_example():
     module, batch = Words(), [part[:1] for part in DATA.tensors]
-    plan = factors.plan_of(lambda: classifying(module, batch), list(module.parameters()), [])
+    plan = factors.plan_ghost_clipping(lambda: classifying(module, batch), list(module.parameters()), [])
     assert plan.weights == {module.words.weight, module.mix.weight, module.head.weight}
     other = Transposed()
-    plan = factors.plan_of(lambda: classifying(other, batch), list(other.parameters()), [])
+    plan = factors.plan_ghost_clipping(lambda: classifying(other, batch), list(other.parameters()), [])
     assert plan.weights == {other.up, other.down}
 
 
@@ -223,14 +223,14 @@ def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
 
     monkeypatch.setattr(clipping.ClippedGradients, "_add_clipped", noting)
     whole, _ = summed(ROWS, Words)
-    monkeypatch.setattr(clipping, "MOST_SAVED", 4000)
+    monkeypatch.setattr(clipping, "MAX_ACTIVATIONS", 4000)
     np.testing.assert_allclose(summed(ROWS, Words)[0], whole, atol=2e-5)
     assert sizes[0] == sum(sizes[1:]) == len(ROWS) > 2 * max(sizes[1:]) - 1 > 2
 
 
 @pytest.mark.parametrize("at_once", [2, 256])
 def test_a_person_is_clipped_as_a_whole(at_once, monkeypatch):
-    monkeypatch.setattr(clipping, "MOST_UNITS", at_once)
+    monkeypatch.setattr(clipping, "MAX_UNITS", at_once)
     rows = [(*row, name) for row, name in zip(ROWS, "abacbaad", strict=True)]
     whole, module = summed(rows, persons=lambda dataset: [row[2] for row in dataset])
     by_person = [list(DataLoader([row for row in rows if row[2] == name])) for name in "abcd"]

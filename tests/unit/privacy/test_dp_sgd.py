@@ -174,7 +174,7 @@ def test_a_script_equals_dp_sgd_by_hand(case, monkeypatch):
     train = accumulating if "every" in given else script(**{key: given[key] for key in given.keys() - {"mu"}})
     silo = Silo(train, factory, loader, local, strategy_parameters={"mu": given.get("mu", 0.0)})
     trained, start = silo.fit(clip=CLIP), factory()
-    start.load_state_dict(silo.app._made[0]._module.state_dict())  # for frozen tensors, which do not travel
+    start.load_state_dict(silo.app._module_slot[0].module.state_dict())  # frozen tensors are not sent
     start.load_state_dict({name: torch.tensor(array) for name, array in silo.model.items()}, strict=False)
     expected = by_hand(start, seen[-4:], **given)
     assert len({len(batch) for batch in seen[-4:]}) > 1
@@ -299,7 +299,7 @@ def test_a_cut_round_has_the_noise_of_the_whole():
 def test_the_noise_of_the_golden_value():
     """Google's accountant and that of Opacus give ε = 3.8471 for 5,000 steps at a rate of 0.01 with z = 1.1."""
     limits = [Allowance(order, 3.8471 - _conversion(order, 1e-5)) for order in ORDERS if 5.5 < order < 6.5]
-    assert min(training.least_noise(0.01, 5000, limit) for limit in limits) == pytest.approx(1.1, abs=3e-4)
+    assert min(training.min_noise_multiplier(0.01, 5000, limit) for limit in limits) == pytest.approx(1.1, abs=3e-4)
 
 
 @pytest.mark.parametrize(("length", "steps"), [({"config": {"epochs": 2.5}}, 8), ({"steps": 7}, 7)])

@@ -12,7 +12,7 @@ from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset, r
 
 import umbel
 from umbel.frameworks.common.by_example.counting import by_example
-from umbel.frameworks.torch.dp_sgd.units import units_of
+from umbel.frameworks.torch.dp_sgd.units import group_rows_by_unit
 
 from .scripts import DATA, Silo, mean, script
 from .test_declared import declared
@@ -166,4 +166,4 @@ def test_oversampled_rows_keep_their_persons():
     table = TensorDataset(*DATA.tensors)
     table.patients = np.arange(48) // 4
     rows = ConcatDataset([Subset(table, [0, 1, 4]), Subset(table, [4, 0, 47])])
-    assert units_of(rows, range(6), lambda it: it.patients) == [[0, 1, 4], [2, 3], [5]]
+    assert group_rows_by_unit(rows, range(6), lambda it: it.patients) == [[0, 1, 4], [2, 3], [5]]

@@ -142,11 +142,11 @@ class LightningClient(TrainerClient):
 
     def _check_trainer(self, ctx: Context) -> None:
         with until_round_is_needed(ctx):  # the seeding after the factory reads the round too
-            self._module(ctx)
-        if self._made:
+            self._managed_module(ctx)
+        if self._module_slot:
             with until_round_is_needed(ctx):
                 self._optimizers(ctx)  # or one that is made with this trainer would count as kept
-                self._trainer(self._module(ctx).restored(self._guest), ctx)
+                self._trainer(self._managed_module(ctx).restore(self._client_token), ctx)
 
     def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
         return self._train(module, None, ctx)

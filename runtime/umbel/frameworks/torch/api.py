@@ -12,7 +12,7 @@ from umbel.frameworks.common.adapter import Evaluate, Steps, Train
 from umbel.frameworks.common.examples import Count, ExamplesOf
 from umbel.frameworks.torch.adapter import Source, TorchClient
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
-from umbel.frameworks.torch.tensors import as_sent, as_tensor, by_plain_name, names_by_tensor
+from umbel.frameworks.torch.tensors import as_sent, as_tensor, group_tied_names, unwrapped_state_dict
 from umbel.sdk.api import Client
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.model_file import ModelFileError as ModelFileError
@@ -90,9 +90,9 @@ def federate(
         >>> round(run.model["weight"].item(), 1)
         2.0
     """
-    given = (module, train, evaluate, examples, steps)
-    client = TorchClient(*given) if parallel is None else ParallelClient(*given).across_ranks(parallel)
-    return client.keeping(keep).declare(num_examples, stops_early)
+    arguments = (module, train, evaluate, examples, steps)
+    client = TorchClient(*arguments) if parallel is None else ParallelClient(*arguments).declare_parallel(parallel)
+    return client.declare_keep(keep).declare(num_examples, stops_early)
 
 
 def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
@@ -118,16 +118,26 @@ def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
         6.0
     """
     file = ModelFile(path)
-    plain = by_plain_name(module)
-    stored = {
+    # The file of an older job has the names of the wrapped module, so a tensor is accepted under both.
+    unwrapped = unwrapped_state_dict(module)
+    wrapped = {
         name: value for name, value in module.state_dict(keep_vars=True).items() if isinstance(value, torch.Tensor)
     }
-    tensors = plain | stored
-    targets = {n: torch.view_as_real(t.detach()) if t.is_complex() else t.detach() for n, t in tensors.items()}
+    tensors = unwrapped | wrapped
+    targets = {name: _real_view(tensor) for name, tensor in tensors.items()}
     file.check({name: tuple(t.shape) for name, t in targets.items()}, "make the module with the job's own factory")
     for name, array in file.arrays.items():
         targets[name].copy_(as_tensor(array))
-    loaded = {id(tensors[name]) for name in file.arrays}
-    left = [name for name, *_ in names_by_tensor(plain) if id(plain[name]) not in loaded]
-    file.warn_of((n, as_sent(plain[n]) if n in file.frozen else None, plain[n].requires_grad) for n in left)
+    loaded_ids = {id(tensors[name]) for name in file.arrays}
+    first_names = [names[0] for names in group_tied_names(unwrapped)]
+    not_loaded = {name: unwrapped[name] for name in first_names if id(unwrapped[name]) not in loaded_ids}
+    file.warn_of(
+        (name, as_sent(tensor) if name in file.frozen else None, tensor.requires_grad)
+        for name, tensor in not_loaded.items()
+    )
     return module
+
+
+def _real_view(tensor: torch.Tensor) -> torch.Tensor:
+    """Returns a view with the shape that the tensor has in a model file, where a complex number is a pair."""
+    return torch.view_as_real(tensor.detach()) if tensor.is_complex() else tensor.detach()

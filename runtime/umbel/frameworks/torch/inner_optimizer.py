@@ -1,4 +1,4 @@
-"""Lets each optimizer that a training makes go on with the state of the one before, as DiLoCo needs.
+"""Carries the state of DiLoCo's inner optimizer, such as Adam's moments, over to the next round's optimizer.
 
 A `Trainer`, and every script with several ranks, makes a new optimizer in each round. The state is kept as whole
 tensors in the silo's own state. So it advances only with committed rounds, survives a restart, and does not depend on
@@ -16,35 +16,37 @@ import numpy as np
 import torch
 from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 
-from umbel.frameworks.torch.tensors import as_tensor, by_plain_name
+from umbel.frameworks.torch.tensors import as_tensor, unwrapped_state_dict
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Unsupported
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context
 
-PREFIX = "inner/"  # then the optimizer's class, the parameter's name, and the value's name
+# A key in the silo's state is a path, the optimizer's key and a kind: "inner/AdamW/head.weight" "/exp_avg" "/tensor".
+PREFIX = "inner/"
 TENSOR = "tensor"
 NUMBER = "number"
 REMEDY = "use one such as AdamW or SGD for each parameter, or the strategy FedAvgM"
 
 
 @contextlib.contextmanager
-def continued(module: torch.nn.Module, state: dict[str, Any], ctx: Context, kept: bool) -> Iterator[None]:
+def carry_state(module: torch.nn.Module, state: dict[str, Any], ctx: Context, kept: bool) -> Iterator[None]:
     """Does nothing unless the strategy asks for it and the script has not ``kept`` an optimizer itself."""
     needed = strategies.has(ctx.strategy, Trait.INNER_OPTIMIZER) and not kept
-    with _continued(module, state) if needed else contextlib.nullcontext():
+    with _restore_and_save(module, state) if needed else contextlib.nullcontext():
         yield
 
 
 @contextlib.contextmanager
-def _continued(module: torch.nn.Module, state: dict[str, Any]) -> Iterator[None]:
-    """Within the block, an optimizer takes over from ``state`` before its first step. Raises Unsupported."""
-    names = {tensor: name for name, tensor in by_plain_name(module).items()}
-    owners = dict[str, Optimizer]()
-    stepped: dict[Optimizer, None] = {}  # in the same order at every rank
+def _restore_and_save(module: torch.nn.Module, state: dict[str, Any]) -> Iterator[None]:
+    """Restores each optimizer from ``state`` before its first step, and saves it at the end. Raises Unsupported."""
+    names = {tensor: name for name, tensor in unwrapped_state_dict(module).items()}
+    optimizer_by_path = dict[str, Optimizer]()
+    stepped: dict[Optimizer, None] = {}  # an ordered set, since all ranks have to gather shards in the same order
 
-    def places(optimizer: Optimizer) -> Iterator[tuple[str, dict[str, Any], torch.Tensor]]:
+    def iter_parameters(optimizer: Optimizer) -> Iterator[tuple[str, dict[str, Any], torch.Tensor]]:
+        """Yields (path, parameter group, parameter) for the optimizer's parameters that are in the module."""
         for group in optimizer.param_groups:
             for parameter in (parameter for parameter in group["params"] if parameter in names):
                 yield f"{PREFIX}{type(optimizer).__name__}/{names[parameter]}", group, parameter
@@ -53,41 +55,42 @@ def _continued(module: torch.nn.Module, state: dict[str, Any]) -> Iterator[None]
         if optimizer in stepped:
             return
         stepped[optimizer] = None
-        stored = _by_place(state)
-        for place, group, parameter in places(optimizer):
-            if owners.setdefault(place, optimizer) is not optimizer:
+        stored = _group_by_path(state)
+        for path, group, parameter in iter_parameters(optimizer):
+            if optimizer_by_path.setdefault(path, optimizer) is not optimizer:
                 raise Unsupported(f"two optimizers of one class train {names[parameter]!r} in one call; {REMEDY}")
-            for (key, kind), array in stored.get(place, {}).items():
+            for (key, kind), array in stored.get(path, {}).items():
                 optimizer.state[parameter][key] = (
-                    array.item() if kind == NUMBER else _placed(key, array, group, parameter)
+                    array.item() if kind == NUMBER else _to_state_tensor(key, array, group, parameter)
                 )
 
     with register_optimizer_step_pre_hook(before_step):
         yield
     for optimizer in stepped:
-        for place, _, parameter in places(optimizer):
+        for path, _, parameter in iter_parameters(optimizer):
             for key, value in optimizer.state.get(parameter, {}).items():
                 if isinstance(value, torch.Tensor):
-                    state[f"{place}/{key}/{TENSOR}"] = as_array(value.full_tensor() if _is_sharded(value) else value)
+                    state[f"{path}/{key}/{TENSOR}"] = as_array(value.full_tensor() if _is_sharded(value) else value)
                 elif isinstance(value, int | float):
-                    state[f"{place}/{key}/{NUMBER}"] = np.array(value)
+                    state[f"{path}/{key}/{NUMBER}"] = np.array(value)
                 elif value is not None:
                     raise Unsupported(
                         f"the state of {type(optimizer).__name__} cannot be kept between rounds; {REMEDY}"
                     )
 
 
-def _by_place(state: dict[str, Any]) -> dict[str, dict[tuple[str, str], Any]]:
-    found: dict[str, dict[tuple[str, str], Any]] = {}
+def _group_by_path(state: dict[str, Any]) -> dict[str, dict[tuple[str, str], Any]]:
+    by_path: dict[str, dict[tuple[str, str], Any]] = {}
     for name in sorted(name for name in state if name.startswith(PREFIX)):
-        place, key, kind = name.rsplit("/", 2)
-        found.setdefault(place, {})[key, kind] = state[name]
-    return found
+        path, key, kind = name.rsplit("/", 2)
+        by_path.setdefault(path, {})[key, kind] = state[name]
+    return by_path
 
 
-def _placed(key: str, array: Any, group: dict[str, Any], parameter: Any) -> torch.Tensor:
-    """Puts a value where torch's optimizers keep it."""
+def _to_state_tensor(key: str, array: Any, group: dict[str, Any], parameter: Any) -> torch.Tensor:
+    """Returns a stored value on its parameter's device, and sharded like the parameter."""
     value = as_tensor(np.array(array))
+    # torch's optimizers keep their count of steps on the CPU, except in these two modes.
     if key == "step" and not (group.get("fused") or group.get("capturable")):
         return value
     if not (_is_sharded(parameter) and value.shape == parameter.shape):

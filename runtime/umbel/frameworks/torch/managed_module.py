@@ -19,15 +19,15 @@ from umbel.frameworks.torch.module_snapshot import FrozenSample, ModuleSnapshot,
 from umbel.frameworks.torch.tensors import (
     as_received,
     as_sent,
-    by_plain_name,
-    names_by_tensor,
+    group_tied_names,
     refuse_sharded,
     registered_tensors,
+    unwrapped_state_dict,
 )
 from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors
 from umbel.sdk.context import Context
 
-CHANGED = {  # the key: whether the tensor is a parameter
+FROZEN_CHANGED = {  # the key: whether the tensor is a parameter
     True: "was frozen when the module was made, so it stays in the silo; the script changed it: let the factory leave "
     "it trainable, and freeze it in `train` for as long as you like. If no optimizer trains it, as with a moving "
     "average of the weights, make it a buffer with `register_buffer`",
@@ -39,22 +39,25 @@ CHANGED = {  # the key: whether the tensor is a parameter
 class ManagedModule:
     """The silo's torch module, together with what is needed to restore it before each call.
 
+    A tensor's *name* is the one in the module without wrappers such as DDP. Its *key* is the one in the job's model:
+    usually the same, and None if the tensor is frozen, or tied to one that is sent under another name.
+
     Args:
-        made: The module as the factory has returned it.
+        module: The module as the factory has returned it.
     """
 
-    def __init__(self, made: torch.nn.Module) -> None:
-        self._module = made
+    def __init__(self, module: torch.nn.Module) -> None:
+        self._module = module
         self.refuse_sharded()
-        self._tensors = by_plain_name(made)
-        self._wrapped = dict(zip(self._tensors, registered_tensors(made), strict=True))
-        self._names = names_by_tensor(self._tensors)
+        self._tensors = unwrapped_state_dict(module)
+        self._wrapped_names = dict(zip(self._tensors, registered_tensors(module), strict=True))
+        self._tied_names = group_tied_names(self._tensors)
         self._keys: dict[str, str | None] = {name: name for name in self._tensors}
-        self.frozen = {name: FrozenSample(t) for name, t in self._tensors.items() if is_frozen(t)}
-        self.snapshot = ModuleSnapshot(made)
-        self._guest: object | None = None
-        self._originals = [OriginalTensor(tensor) for tensor in (*made.parameters(), *made.buffers())]
-        self.buffers = frozenset(_names_of_buffers(made))
+        self.frozen = {name: FrozenSample(tensor) for name, tensor in self._tensors.items() if is_frozen(tensor)}
+        self.snapshot = ModuleSnapshot(module)
+        self._last_client_token: object | None = None
+        self._originals = [OriginalTensor(tensor) for tensor in (*module.parameters(), *module.buffers())]
+        self.buffers = frozenset(_names_of_buffers(module))
         self._optimizers: KeptOptimizers | None = None
         self.script: ScriptState | None = None  # the client sets it before the first call
 
@@ -71,35 +74,37 @@ class ManagedModule:
             self._optimizers = KeptOptimizers(self._module, search)
         return self._optimizers
 
-    def restored(self, guest: object | None = None) -> torch.nn.Module:
-        """Returns the module without what the last call has added. ``guest`` identifies a virtual client that shares
-        the module: it finds nothing that another has left."""
-        self._settle()
-        if guest is self._guest:
+    def restore(self, client_token: object | None = None) -> torch.nn.Module:
+        """Removes the hooks, wrappers and layers that the last call has added, and returns the module.
+
+        ``client_token`` identifies a virtual client. If another one used the module last, its attributes are reset too.
+        """
+        self._sync_replaced_tensors()
+        if client_token is self._last_client_token:
             self.snapshot.remove_additions()
         else:
-            self.snapshot.keep_values()
+            self.snapshot.save_tensor_values()
             self.snapshot.reset()
-        self._guest = guest
+        self._last_client_token = client_token
         for original in self._originals:
             original.restore()
         return self._module
 
-    def _settle(self) -> None:
-        """Copies values that a call left in other tensors of the same names back into the module's own tensors. These
-        move to the device of the others."""
+    def _sync_replaced_tensors(self) -> None:
+        """A call may have replaced a tensor, by assignment, by pruning or by moving a buffer to a GPU. Gives the
+        original tensor object the values and the device of its replacement."""
         self.refuse_sharded()
-        now = by_plain_name(self._module)
+        current_tensors = unwrapped_state_dict(self._module)
         with torch.no_grad():
-            for name, own in self._tensors.items():
-                other = now[name] if name in now else computed(self._module, name)
-                if other is not None and other is not own and other.shape == own.shape:
-                    own.data = other.detach().to(own.dtype)
+            for name, original in self._tensors.items():
+                current = current_tensors[name] if name in current_tensors else compute_parametrized(self._module, name)
+                if current is not None and current is not original and current.shape == original.shape:
+                    original.data = current.detach().to(original.dtype)
 
     def load(self, parameters: Mapping[str, Any]) -> None:
         """Sets the values. Raises ValueError if the model lacks one of the module's tensors, or has another shape."""
-        self._keys = {name: self._key(name, parameters) for name in self._tensors}
-        for names in self._names:
+        self._keys = {name: self._find_key(name, parameters) for name in self._tensors}
+        for names in self._tied_names:
             if names[0] not in self.frozen and not self._is_received(names):
                 raise ValueError(
                     f"the job's model has no tensor {names[0]!r}, but the module that the factory makes has one; "
@@ -108,26 +113,26 @@ class ManagedModule:
         with torch.no_grad():
             for name, key in self._keys.items():
                 if key is not None:
-                    self._set(name, parameters[key])
+                    self._load_tensor(name, parameters[key])
 
-    def _set(self, name: str, array: Any) -> None:
-        self._tensors[name].copy_(self._checked(name, array))
+    def _load_tensor(self, name: str, array: Any) -> None:
+        self._tensors[name].copy_(self._convert_and_check(name, array))
 
-    def _checked(self, name: str, array: Any) -> torch.Tensor:
+    def _convert_and_check(self, name: str, array: Any) -> torch.Tensor:
         tensor = self._tensors[name]
         value = as_received(array, tensor)
         if value.shape != tensor.shape:
-            here = tuple(tensor.shape)
-            there = tuple(value.shape)
-            raise ValueError(f"{name!r} has shape {there} in the job's model, but {here} in the module")
+            expected = tuple(tensor.shape)
+            received = tuple(value.shape)
+            raise ValueError(f"{name!r} has shape {received} in the job's model, but {expected} in the module")
         return value
 
-    def _key(self, name: str, parameters: Mapping[str, Any]) -> str | None:
+    def _find_key(self, name: str, parameters: Mapping[str, Any]) -> str | None:
         """Returns the name of a tensor in the job's model, or None if it is frozen or sent under another name.
 
         A job that an older version has started uses the names of the wrapped module.
         """
-        return next((key for key in (name, self._wrapped[name]) if key in parameters), None)
+        return next((key for key in (name, self._wrapped_names[name]) if key in parameters), None)
 
     def _is_received(self, names: list[str]) -> bool:
         return any(self._keys[name] is not None for name in names)
@@ -135,13 +140,13 @@ class ManagedModule:
     def is_model(self, returned: Any) -> bool:
         """Whether a script has returned a module, or the `state_dict` of one."""
         if isinstance(returned, Mapping):
-            names = (*self._tensors, *self._wrapped.values())
+            names = (*self._tensors, *self._wrapped_names.values())
             return any(isinstance(returned.get(name), torch.Tensor) for name in names)
         return isinstance(returned, torch.nn.Module)
 
-    def adopt(self, trained: torch.nn.Module | Mapping[str, Any], in_place: bool) -> bool:
-        """Takes over the values of a module that a script has returned, or of its `state_dict`. Returns whether they
-        were others than the module's own.
+    def copy_from(self, trained: torch.nn.Module | Mapping[str, Any], in_place: bool) -> bool:
+        """Copies in the weights of a module or a `state_dict` that `train` has returned. Returns whether anything had
+        to be copied, which is not so if it shares its memory with this module.
 
         A mapping may lack some tensors, which keep their values. A module with other tensors may be a wrapper. It
         changes nothing if this module was trained ``in_place``, or if both have tensors in common. Otherwise
@@ -149,52 +154,62 @@ class ManagedModule:
         """
         refuse_sharded(trained)
         is_mapping = isinstance(trained, Mapping)
-        values = trained if isinstance(trained, Mapping) else by_plain_name(trained)
-        common = {v.data_ptr() for v in values.values()} & {own.data_ptr() for own in self._tensors.values()}
-        others: dict[str, torch.Tensor] = {}
-        for name, own in self._tensors.items():
-            value = values.get(name, values.get(self._wrapped[name]))
+        values = trained if isinstance(trained, Mapping) else unwrapped_state_dict(trained)
+        returned_addresses = {value.data_ptr() for value in values.values()}
+        shares_memory = returned_addresses & {tensor.data_ptr() for tensor in self._tensors.values()}
+        to_copy: dict[str, torch.Tensor] = {}
+        for name, tensor in self._tensors.items():
+            value = values.get(name, values.get(self._wrapped_names[name]))
             if value is None and is_mapping:
                 continue
-            if value is None or value.shape != own.shape:
-                if (in_place or common) and not is_mapping:
+            if value is None or value.shape != tensor.shape:
+                if (in_place or shares_memory) and not is_mapping:
                     return False
                 how = "without" if value is None else "with another shape of"
                 raise ReturnError(
                     f"`train` returned a {type(trained).__name__} {how} {name!r}; return the trained model"
                 )
-            if value.data_ptr() != own.data_ptr():
-                others[name] = value
+            if value.data_ptr() != tensor.data_ptr():
+                to_copy[name] = value
         with torch.no_grad():
-            for name, value in others.items():
+            for name, value in to_copy.items():
                 self._tensors[name].copy_(value)
-        return bool(others)
+        return bool(to_copy)
 
     def refuse_new_layers(self, trained: torch.nn.Module, stepped: set[torch.Tensor]) -> None:
         """Raises ReturnError if a call has added parameters and trained them, since their values would be lost.
 
-        ``stepped``: parameters of the call's own that an optimizer has updated. One may stand for a tensor of the
-        module: under the same name, or as its pruned or parametrized form.
+        ``stepped``: the parameters outside the original module that an optimizer has updated. One is not lost if it
+        replaces an original tensor: under the same name, or as its pruned or parametrized form.
         """
-        own = set(self._tensors.values())
-        new = {p for p in trained.parameters() if p not in own and (p in stepped or p.grad is not None)}
-        if not new:
+        originals = set(self._tensors.values())
+        added = {p for p in trained.parameters() if p not in originals and (p in stepped or p.grad is not None)}
+        if not added:
             return
-        now = by_plain_name(trained)
-        derived = [name for name in self._tensors if name not in now and computed(trained, name) is not None]
-        sources = tuple(f"{name}{joint}" for name in derived for joint in "_.")
-        for name, tensor in now.items():
-            replaces = name in self._tensors and self._tensors[name].shape == tensor.shape
-            if tensor in new and not replaces and not name.replace("parametrizations.", "").startswith(sources):
+        current = unwrapped_state_dict(trained)
+        # Pruning computes "fc.weight" from "fc.weight_orig", and a parametrization computes it from
+        # "fc.parametrizations.weight.original".
+        source_prefixes: tuple[str, ...] = ()
+        for name in self._tensors:
+            if name not in current and compute_parametrized(trained, name) is not None:
+                source_prefixes += (f"{name}_", f"{name}.")
+        for name, tensor in current.items():
+            replaces_original = name in self._tensors and self._tensors[name].shape == tensor.shape
+            feeds_original = name.replace("parametrizations.", "").startswith(source_prefixes)
+            if tensor in added and not replaces_original and not feeds_original:
                 raise ReturnError(
                     f"`train` added {name!r} and trained it, but it is not in the job's model and would be thrown "
                     "away; make the adapters in the factory, and all other layers too"
                 )
 
-    def by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
-        """Returns arrays that are named like the received ones by the module's tensors."""
-        keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
-        return {t: as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
+    def key_by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
+        """Turns {key in the job's model: array} into {tensor of the module: that array as a tensor}."""
+        by_tensor = {}
+        for name, tensor in self._tensors.items():
+            key = self._keys[name]
+            if key is not None and key in arrays:
+                by_tensor[tensor] = as_received(arrays[key], tensor)
+        return by_tensor
 
     def received_names(self, tensors: set[torch.Tensor]) -> set[str]:
         """Returns the names under which these tensors of the module were received."""
@@ -202,72 +217,76 @@ class ManagedModule:
             key for name, tensor in self._tensors.items() if tensor in tensors and (key := self._keys[name]) is not None
         }
 
-    def show(self, to: Callable[[Mapping[str, Any]], bool], settable: bool) -> None:
-        """Passes on the values that `load` has set, and takes them back if they were written to. Unless they are
-        ``settable``, it passes on none."""
+    def call_with_weights(self, callback: Callable[[Mapping[str, Any]], bool], settable: bool) -> None:
+        """Calls a strategy's ``callback`` with the current weights, and loads them back if it returns that it has
+        changed them. Unless the weights are ``settable``, it gets an empty mapping."""
         tensors = {key: self._tensors[name] for name, key in self._keys.items() if key is not None and settable}
         arrays = {key: as_sent(tensor) for key, tensor in tensors.items()}
-        if to(arrays):
+        if callback(arrays):
             for key, tensor in tensors.items():
                 tensor.data.copy_(as_received(arrays[key], tensor))
 
-    def initial(self, *, views: bool = False) -> Tensors:
+    def initial_tensors(self, *, views: bool = False) -> Tensors:
         """Returns all values by name. Frozen weights are not copied, as they may be most of the model. With
         ``views`` nothing is, so that weights which the factory has mapped from a file take no memory."""
-        self._settle()
-        marked: dict[str, Any] = {}
-        for names in self._names:
-            first = names[0]
-            array = as_sent(self._tensors[names[0]])
-            value = Frozen(array) if first in self.frozen else array if views else array.copy()
-            is_buffer = first in self.buffers and first not in self.frozen
-            marked |= dict.fromkeys(names, Buffer(value) if is_buffer else value)
-        tensors = Tensors(marked)
-        tensors.tied = [names for names in self._names if len(names) > 1]
+        self._sync_replaced_tensors()
+        values: dict[str, Any] = {}
+        for names in self._tied_names:
+            first_name = names[0]
+            value = as_sent(self._tensors[first_name])
+            if first_name in self.frozen:
+                value = Frozen(value)
+            else:
+                if not views:
+                    value = value.copy()
+                if first_name in self.buffers:
+                    value = Buffer(value)
+            values |= dict.fromkeys(names, value)
+        tensors = Tensors(values)
+        tensors.tied = [names for names in self._tied_names if len(names) > 1]
         tensors.addresses = {name: tensor.data_ptr() for name, tensor in self._tensors.items()}
         return tensors
 
-    def arrays(self) -> dict[str, Any]:
-        """Returns the values of the tensors that `load` has set, by name. Raises ValueError if the script changed
-        another one."""
-        self._settle()
-        for name in (names[0] for names in self._names if not self._is_received(names)):
+    def export_arrays(self) -> dict[str, Any]:
+        """Returns the current values of the received tensors, by key. Raises ValueError if a frozen one has changed."""
+        self._sync_replaced_tensors()
+        for name in (names[0] for names in self._tied_names if not self._is_received(names)):
             if self.frozen[name].changed(self._tensors[name]):
-                raise ValueError(f"{name!r} {CHANGED[isinstance(self._tensors[name], torch.nn.Parameter)]}")
-        return self._sent()
+                raise ValueError(f"{name!r} {FROZEN_CHANGED[isinstance(self._tensors[name], torch.nn.Parameter)]}")
+        return self._arrays_to_send()
 
-    def _sent(self) -> dict[str, Any]:
+    def _arrays_to_send(self) -> dict[str, Any]:
         return {key: as_sent(self._tensors[name]) for name, key in self._keys.items() if key is not None}
 
     def differs_from(self, parameters: Mapping[str, Any]) -> bool:
-        return not all(np.array_equal(array, parameters[key]) for key, array in self.arrays().items())
+        return not all(np.array_equal(array, parameters[key]) for key, array in self.export_arrays().items())
 
     def constants(self, parameters: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the received arrays that are in the module's `state_dict`, but are neither parameters nor buffers.
         Only a job that an older version has started has them."""
-        others = parameters.keys() - self._keys.values()
-        return {name: parameters[name] for name in others & self._module.state_dict().keys()} if others else {}
+        extra_keys = parameters.keys() - self._keys.values()
+        return {key: parameters[key] for key in extra_keys & self._module.state_dict().keys()} if extra_keys else {}
 
 
-def computed(module: torch.nn.Module, name: str) -> torch.Tensor | None:
+def compute_parametrized(module: torch.nn.Module, name: str) -> torch.Tensor | None:
     """Returns a tensor that the module computes from others, because the script has pruned it or given it another
     parametrization. None if there is none of this name."""
-    path, _, own = name.rpartition(".")
+    path, _, attribute = name.rpartition(".")
     try:
-        part = module.get_submodule(path)
+        layer = module.get_submodule(path)
     except AttributeError:
         return None
-    for hook in part._forward_pre_hooks.values():
+    for hook in layer._forward_pre_hooks.values():
         if type(hook).__module__.startswith("torch.nn.utils."):
-            hook(part, None)  # computes the tensor from the newest values
-    found = getattr(part, own, None)
-    return found if isinstance(found, torch.Tensor) else None
+            hook(layer, None)  # computes the tensor from the newest values
+    tensor = getattr(layer, attribute, None)
+    return tensor if isinstance(tensor, torch.Tensor) else None
 
 
 def _names_of_buffers(module: torch.nn.Module) -> list[str]:
-    """Returns all names of all buffers. `named_buffers` omits the second name of a buffer that two parts share."""
+    """Returns all names of all buffers. `named_buffers` omits the second name of a buffer that two layers share."""
     buffers = {id(buffer) for buffer in module.buffers()}
-    return [name for name, tensor in by_plain_name(module).items() if id(tensor) in buffers]
+    return [name for name, tensor in unwrapped_state_dict(module).items() if id(tensor) in buffers]
 
 
 def call_factory(factory: Callable[..., Any], ctx: Context) -> Any:
@@ -278,7 +297,7 @@ def call_factory(factory: Callable[..., Any], ctx: Context) -> Any:
     try:
         return build(factory, ctx)
     finally:
-        if torch.get_num_threads() == 1:
+        if torch.get_num_threads() == 1:  # otherwise the factory has chosen a number itself
             torch.set_num_threads(threads)
 
 

@@ -17,7 +17,7 @@ from torch.func import functional_call, grad, vmap
 from torch.nn import functional
 
 from umbel.frameworks.common.arguments import build
-from umbel.frameworks.torch.vmap_convolutions import ForImages, neighboring_channels
+from umbel.frameworks.torch.vmap_convolutions import ChannelsLastMode, to_channels_last
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.context import Context
 from umbel.sdk.many import Cohort, Evaluations, Updates
@@ -27,6 +27,10 @@ from umbel.sdk.seeding import seed_globals, sequence
 Part = tuple[torch.Tensor, torch.Tensor]  # inputs and labels
 Loss = Callable[[torch.Tensor, torch.Tensor], torch.Tensor]
 Tensors = dict[str, torch.Tensor]
+
+# The positions of the two splits in what ``examples`` returns.
+TRAINING = 0
+HELD_OUT = 1
 
 
 def cross_entropy(scores: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
@@ -77,11 +81,10 @@ class StackedExamples:
     counts: np.ndarray[Any, np.dtype[np.int64]]
 
     @classmethod
-    def of(cls, parts: Sequence[Part]) -> StackedExamples:
-        inputs, labels = (
-            torch.nn.utils.rnn.pad_sequence(list(each), batch_first=True) for each in zip(*parts, strict=True)
-        )
-        return cls(inputs, labels, np.array([len(part[1]) for part in parts]))
+    def of(cls, splits: Sequence[Part]) -> StackedExamples:
+        inputs = torch.nn.utils.rnn.pad_sequence([x for x, _ in splits], batch_first=True)
+        labels = torch.nn.utils.rnn.pad_sequence([y for _, y in splits], batch_first=True)
+        return cls(inputs, labels, np.array([len(y) for _, y in splits]))
 
 
 class TorchMany(Client):
@@ -99,55 +102,56 @@ class TorchMany(Client):
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         seed_globals(ctx.seed, 0, "")
-        made = build(self._factory, ctx)
-        names = [name for name, _ in made.named_buffers()]
+        module = build(self._factory, ctx)
+        names = [name for name, _ in module.named_buffers()]
         if names:
             remedy = "use umbel.torch.federate, which trains one client after the other"
             raise Unsupported(f"the module has the buffer {names[0]!r}, which federate_many cannot train; {remedy}")
-        return {name: values.detach().numpy().copy() for name, values in made.named_parameters()}
+        return {name: values.detach().numpy().copy() for name, values in module.named_parameters()}
 
     def num_examples(self, ctx: Context) -> int:
-        return len(self._parts(ctx.dataset.name)[ctx.role == "Evaluate"][1])
+        _, labels = self._load_splits(ctx.dataset.name)[HELD_OUT if ctx.role == "Evaluate" else TRAINING]
+        return len(labels)
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        one = {name: values[np.newaxis] for name, values in parameters.items()}
-        training = StackedExamples.of([self._parts(ctx.dataset.name)[0]])
-        batches = [*_batches(training, [ctx.silo], ctx)]
-        proximal = Proximal(one, ctx)
-        everybody = np.ones(1, np.float32)
-        self._train(one, training, ((batch, everybody) for batch in ctx.steps(batches)), proximal, ctx)
+        stacked = _as_cohort_of_one(parameters)
+        training = StackedExamples.of([self._load_splits(ctx.dataset.name)[TRAINING]])
+        batches = [*_shuffle_into_batches(training, [ctx.silo], ctx)]
+        proximal = Proximal(stacked, ctx)
+        always_active = np.ones(1, np.float32)
+        self._train(stacked, training, ((batch, always_active) for batch in ctx.steps(batches)), proximal, ctx)
         return Update(parameters)
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
-        one = {name: values[np.newaxis] for name, values in parameters.items()}
-        found = self._measure(one, [self._parts(ctx.dataset.name)[1]])
-        return Evaluation(int(found.num_examples[0]), {name: values[0] for name, values in found.metrics.items()})
+        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[HELD_OUT]])
+        return Evaluation(int(results.num_examples[0]), {name: values[0] for name, values in results.metrics.items()})
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
-        one = {name: values[np.newaxis] for name, values in parameters.items()}
-        return float(self._measure(one, [self._parts(ctx.dataset.name)[0]]).metrics["loss"][0])
+        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[TRAINING]])
+        return float(results.metrics["loss"][0])
 
     # ---- many clients
 
     def num_examples_many(self, ctx: Cohort) -> Any:
-        return np.array([len(self._parts(name)[0][1]) for name in ctx.datasets])
+        return np.array([len(self._load_splits(name)[TRAINING][1]) for name in ctx.datasets])
 
     def fit_many(self, parameters: dict[str, Any], ctx: Cohort) -> Updates:
-        training = StackedExamples.of([self._parts(name)[0] for name in ctx.datasets])
+        training = StackedExamples.of([self._load_splits(name)[TRAINING] for name in ctx.datasets])
         proximal = Proximal(parameters, ctx)
-        batches = [*_batches(training, ctx.silos, ctx)]
-        present = [counted.numpy().any(axis=1) for _, counted in batches]
+        batches = [*_shuffle_into_batches(training, ctx.silos, ctx)]
+        # A client with few examples sits out the last steps of an epoch, where its batch is only padding.
+        present = [mask.numpy().any(axis=1) for _, mask in batches]
         self._train(parameters, training, ctx.steps(batches, present=present or None), proximal, ctx)
         return Updates(parameters)
 
     def evaluate_many(self, parameters: dict[str, Any], ctx: Cohort) -> Evaluations:
-        return self._measure(parameters, [self._parts(name)[1] for name in ctx.datasets])
+        return self._measure(parameters, [self._load_splits(name)[HELD_OUT] for name in ctx.datasets])
 
     # ---- both
 
-    def _parts(self, dataset: str) -> tuple[Part, ...]:
-        """Returns the training and the held-out part, whose columns may be NumPy arrays."""
-        return tuple((_tensor(inputs), _tensor(labels)) for inputs, labels in self._examples(dataset))
+    def _load_splits(self, dataset: str) -> tuple[Part, ...]:
+        """Returns the training and the held-out split as tensors. The user may have given NumPy arrays."""
+        return tuple((_to_tensor(inputs), _to_tensor(labels)) for inputs, labels in self._examples(dataset))
 
     def _train(
         self,
@@ -157,21 +161,24 @@ class TorchMany(Client):
         terms: Proximal,
         ctx: Context | Cohort,
     ) -> None:
-        """Train all models in place. ``steps``: the rows of each batch, and which clients take part in the step."""
-        gradients = vmap(grad(partial(self._mean_loss, self._made().train())), randomness="different")
+        """Trains all models in place by SGD. The first dimension of every tensor is the client.
+
+        ``steps`` yields a batch of `_shuffle_into_batches`, and 1 for each client that takes part in the step.
+        """
+        compute_gradients = vmap(grad(partial(self._mean_loss, self._shared_module().train())), randomness="different")
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
-        rate = float(ctx.config.get("learningRate", 0.1))
+        learning_rate = float(ctx.config.get("learningRate", 0.1))
         clients = torch.arange(len(data.counts))[:, None]
-        for (rows, counted), active in steps:
-            factors = rate * active
-            inputs = neighboring_channels(data.inputs[clients, rows])
-            with ForImages():
-                found = gradients(weights, inputs, data.labels[clients, rows], counted)
+        for (rows, mask), active in steps:
+            step_sizes = learning_rate * active
+            inputs = to_channels_last(data.inputs[clients, rows])
+            with ChannelsLastMode():
+                gradients = compute_gradients(weights, inputs, data.labels[clients, rows], mask)
             for name, values in weights.items():
-                change = found[name]
+                gradient = gradients[name]
                 if terms.active:
-                    change = change + torch.as_tensor(terms.gradient(name, parameters[name]))
-                values -= torch.from_numpy(factors).reshape(-1, *[1] * (values.ndim - 1)) * change
+                    gradient = gradient + torch.as_tensor(terms.gradient(name, parameters[name]))
+                values -= torch.from_numpy(step_sizes).reshape(-1, *[1] * (values.ndim - 1)) * gradient
 
     def _mean_loss(
         self,
@@ -179,65 +186,73 @@ class TorchMany(Client):
         weights: Tensors,
         inputs: torch.Tensor,
         labels: torch.Tensor,
-        counted: torch.Tensor,
+        mask: torch.Tensor,
     ) -> torch.Tensor:
-        """Returns the mean over the examples that are counted. The others only fill up the batch."""
+        """Returns one client's mean loss. ``mask`` is 0 for the rows that only pad the batch."""
         losses = self._loss(functional_call(module, weights, (inputs,)), labels)
-        return (losses * counted).sum() / counted.sum().clamp(min=1)
+        return (losses * mask).sum() / mask.sum().clamp(min=1)
 
-    def _measure(self, parameters: Mapping[str, Any], parts: Sequence[Part]) -> Evaluations:
-        data = StackedExamples.of(parts)
+    def _measure(self, parameters: Mapping[str, Any], splits: Sequence[Part]) -> Evaluations:
+        data = StackedExamples.of(splits)
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
-        module = self._made().eval()
-        with torch.no_grad(), ForImages():
-            inputs = neighboring_channels(data.inputs)
-            scores = vmap(lambda each, x: functional_call(module, each, (x,)))(weights, inputs)
+        module = self._shared_module().eval()
+        with torch.no_grad(), ChannelsLastMode():
+            inputs = to_channels_last(data.inputs)
+            scores = vmap(lambda client_weights, x: functional_call(module, client_weights, (x,)))(weights, inputs)
             losses = vmap(self._loss)(scores, data.labels)
-        there = np.arange(losses.shape[1]) < data.counts[:, np.newaxis]
-        metrics = {"loss": _means(losses, there)}
-        if not data.labels.is_floating_point() and scores.ndim == losses.ndim + 1:
-            metrics["accuracy"] = _means(scores.argmax(dim=-1) == data.labels, there)
+        mask = np.arange(losses.shape[1]) < data.counts[:, np.newaxis]
+        metrics = {"loss": _masked_means(losses, mask)}
+        is_classifier = not data.labels.is_floating_point() and scores.ndim == losses.ndim + 1
+        if is_classifier:
+            metrics["accuracy"] = _masked_means(scores.argmax(dim=-1) == data.labels, mask)
         return Evaluations(data.counts, metrics)
 
-    def _made(self) -> torch.nn.Module:
-        """Returns the module, which is called with the weights of each client. Making it draws no random number that
-        others would get."""
+    def _shared_module(self) -> torch.nn.Module:
+        """Returns the module, which is called with the weights of each client. Making it leaves the state of torch's
+        random generator unchanged."""
         if self._module is None:
             with torch.random.fork_rng():
                 self._module = self._factory()
         return self._module
 
 
-def _tensor(column: Any) -> torch.Tensor:
+def _as_cohort_of_one(parameters: Mapping[str, Any]) -> dict[str, Any]:
+    """Adds the dimension of clients. The results are views, so training them changes ``parameters``."""
+    return {name: values[np.newaxis] for name, values in parameters.items()}
+
+
+def _to_tensor(column: Any) -> torch.Tensor:
     """NumPy's usual type is float64, and a module's is float32."""
     if isinstance(column, torch.Tensor):
         return column
-    made = torch.as_tensor(column)
-    return made.float() if made.dtype == torch.float64 else made
+    tensor = torch.as_tensor(column)
+    return tensor.float() if tensor.dtype == torch.float64 else tensor
 
 
-def _means(values: torch.Tensor, there: Any) -> Any:
-    return np.where(there, values.numpy(), 0).sum(axis=1) / there.sum(axis=1).clip(min=1)
+def _masked_means(values: torch.Tensor, mask: Any) -> Any:
+    return np.where(mask, values.numpy(), 0).sum(axis=1) / mask.sum(axis=1).clip(min=1)
 
 
-def _batches(
+def _shuffle_into_batches(
     data: StackedExamples, silos: Sequence[str], ctx: Context | Cohort
 ) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
-    """Yields the rows of each batch, and 1 for each row that counts, with one line for each client.
+    """Yields the row indices and the mask of each batch, both of shape (clients, batch size).
 
-    The order of a client's examples depends only on the seed, the round and its name.
+    Clients with 3 and 1 examples and a batch size of 2 get two batches an epoch, with the masks [[1, 1], [1, 0]] and
+    [[1, 0], [0, 0]]. The order of a client's examples depends only on the seed, the round and its name.
     """
-    size = int(ctx.config.get("batchSize", 32))
-    most = int(data.counts.max())
+    batch_size = int(ctx.config.get("batchSize", 32))
+    max_count = int(data.counts.max())
     generators = [np.random.default_rng(sequence(ctx.seed, ctx.round, silo)) for silo in silos]
     epochs = float(ctx.config.get("epochs", 1))
     if epochs % 1:
         raise Unsupported(f"spec.app.config.epochs is {epochs:g}; federate_many needs an integer")
     for _ in range(int(epochs)):
-        rows = np.zeros((len(silos), -(-most // size) * size), np.int64)
-        for row, generator, count in zip(rows, generators, data.counts, strict=True):
-            row[:count] = generator.permutation(count)
-        counted = (np.arange(rows.shape[1]) < data.counts[:, np.newaxis]).astype(np.float32)
-        for start in range(0, rows.shape[1], size):
-            batch = slice(start, start + size)
-            yield torch.from_numpy(rows[:, batch]), torch.from_numpy(counted[:, batch])
+        padded_count = -(-max_count // batch_size) * batch_size  # rounded up to whole batches
+        rows = np.zeros((len(silos), padded_count), np.int64)
+        for client_rows, generator, count in zip(rows, generators, data.counts, strict=True):
+            client_rows[:count] = generator.permutation(count)
+        mask = (np.arange(padded_count) < data.counts[:, np.newaxis]).astype(np.float32)
+        for start in range(0, padded_count, batch_size):
+            batch = slice(start, start + batch_size)
+            yield torch.from_numpy(rows[:, batch]), torch.from_numpy(mask[:, batch])

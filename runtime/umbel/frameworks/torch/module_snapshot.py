@@ -14,39 +14,45 @@ from typing import Any
 import torch
 
 CONTAINERS = (dict, list, set, deque)
-OF_TORCH = frozenset(vars(torch.nn.Module()))  # the mode, and the tables of parameters, buffers, layers and hooks
-PREPARED = "_is_accelerate_prepared"  # with this mark, the next Accelerator would not prepare the module
+TORCH_ATTRIBUTES = frozenset(vars(torch.nn.Module()))  # `training`, and the dicts of parameters, buffers, layers, hooks
+ACCELERATE_FLAG = "_is_accelerate_prepared"  # with it, the next Accelerator would not prepare the module
 
 
 class ModuleSnapshot:
     """A module as its factory made it."""
 
     def __init__(self, module: torch.nn.Module) -> None:
-        self._parts = {path: SubmoduleSnapshot(part) for path, part in module.named_modules()}
+        self._submodules = {path: SubmoduleSnapshot(submodule) for path, submodule in module.named_modules()}
 
     def remove_additions(self) -> None:
-        extended = any(part.is_extended() for part in self._parts.values())
-        for part in self._parts.values():
+        """Removes added hooks, wrappers and layers, for the next call of the same client."""
+        # A library may put its hooks on the layers and its flag on the root, so an addition anywhere clears all flags.
+        extended = any(submodule.is_extended() for submodule in self._submodules.values())
+        for submodule in self._submodules.values():
             if extended:
-                part.remove_marks()
-            part.restore_structure()
+                submodule.restore_flags()
+            submodule.restore_structure()
 
-    def keep_values(self) -> None:
-        """Prepares for `reset`."""
-        for part in self._parts.values():
-            part.keep_values()
+    def save_tensor_values(self) -> None:
+        """Copies the tensors outside the `state_dict` for `reset`, at the first call only."""
+        for submodule in self._submodules.values():
+            submodule.save_tensor_values()
 
     def reset(self) -> None:
-        """Puts the attributes back too, for another virtual client."""
-        devices = [(part, part.own_device()) for part in self._parts.values()]
-        for part in self._parts.values():
-            part.reset()
-        for part, device in devices:
-            part.move_to(device)
+        """Restores the structure and also all attributes, for another virtual client."""
+        devices = [(submodule, submodule.tracked_device()) for submodule in self._submodules.values()]
+        for submodule in self._submodules.values():
+            submodule.reset()
+        for submodule, device in devices:
+            submodule.move_to(device)
 
     def changed_numbers(self) -> list[str]:
-        """Returns the public attributes that were numbers and have another value now."""
-        return [f"{path}.{name}".lstrip(".") for path, part in self._parts.items() for name in part.changed_numbers()]
+        """Returns the names of the public attributes that are numbers, and differ from what the factory has set."""
+        names = []
+        for path, submodule in self._submodules.items():
+            for name in submodule.changed_numbers():
+                names.append(f"{path}.{name}".lstrip("."))
+        return names
 
 
 class SubmoduleSnapshot:
@@ -54,98 +60,110 @@ class SubmoduleSnapshot:
 
     def __init__(self, module: torch.nn.Module) -> None:
         self._module = module
-        self._kind = type(module)
-        self._made = dict(vars(module))
+        self._class = type(module)
+        self._original = dict(vars(module))
+        # A call changes a dict or a list in place, so its contents are saved too.
         self._contents: dict[str, Any] = {
-            name: copy(value) for name, value in self._made.items() if isinstance(value, CONTAINERS)
+            name: copy(value) for name, value in self._original.items() if isinstance(value, CONTAINERS)
         }
-        self._tables = [name for name in self._contents if name in OF_TORCH]
-        self._known = set(self._made)  # the attributes before the last call
-        self._values: list[tuple[torch.Tensor, torch.Tensor]] | None = None
+        self._registries = [name for name in self._contents if name in TORCH_ATTRIBUTES]  # such as "_forward_hooks"
+        self._names_before_call = set(self._original)
+        self._saved_values: list[tuple[torch.Tensor, torch.Tensor]] | None = None  # each tensor with its copy
 
     def is_extended(self) -> bool:
-        now = vars(self._module)
+        """Whether the last call has changed the class, registered something, replaced a layer or patched a method."""
+        current = vars(self._module)
         layers = self._contents.get("_modules", {})
         return (
-            type(self._module) is not self._kind
-            or any(len(now[name]) != len(self._contents[name]) for name in self._tables)
-            or any(now["_modules"].get(name) is not layer for name, layer in layers.items())
-            or now.get("forward") is not self._made.get("forward")
-            or any(callable(getattr(self._kind, name, None)) for name in now.keys() - self._known)
+            type(self._module) is not self._class
+            or any(len(current[name]) != len(self._contents[name]) for name in self._registries)
+            or any(current["_modules"].get(name) is not layer for name, layer in layers.items())
+            or current.get("forward") is not self._original.get("forward")
+            or any(callable(getattr(self._class, name, None)) for name in current.keys() - self._names_before_call)
             or any(p is not None and (p._backward_hooks or p._post_accumulate_grad_hooks) for p in self._parameters())
         )
 
     def _parameters(self) -> Any:
         return self._contents.get("_parameters", {}).values()
 
-    def remove_marks(self) -> None:
-        now = vars(self._module)
-        for name in now.keys() - self._known:
-            del now[name]
-        for name, value in self._made.items():
-            if name not in now or value is None or isinstance(value, bool) or callable(value):
-                now[name] = value
+    def restore_flags(self) -> None:
+        """Deletes the last call's new attributes, and restores those in which a library may record its changes."""
+        current = vars(self._module)
+        for name in current.keys() - self._names_before_call:
+            del current[name]
+        for name, value in self._original.items():
+            if name not in current or value is None or isinstance(value, bool) or callable(value):
+                current[name] = value
 
     def restore_structure(self) -> None:
-        """Buffers that do not travel keep their values and their device, unless a call has changed their type."""
-        now = vars(self._module)
-        buffers = {name: self._module._buffers.get(name) for name in self._own_buffers()}
-        object.__setattr__(self._module, "__class__", self._kind)  # a traced module would pass it on
-        now.update({name: value for name, value in self._made.items() if name in OF_TORCH})
-        now.pop(PREPARED, None)
-        for name in self._tables:
-            _refill(now[name], self._contents[name])
-        for name, left in buffers.items():
-            made = self._contents["_buffers"][name]
-            converted = made is not None and left is not None and made.dtype != left.dtype
-            now["_buffers"][name] = made.to(left.device) if converted else _trainable(left)
-        now.update({name: _trainable(value) for name, value in now.items() if type(value) is torch.Tensor})
-        self._known = set(now)
+        """Restores the class, the training mode, and which parameters, buffers, layers and hooks are registered."""
+        current = vars(self._module)
+        local_buffers = {name: self._module._buffers.get(name) for name in self._local_buffer_names()}
+        object.__setattr__(self._module, "__class__", self._class)  # a traced module would forward an assignment
+        current.update({name: value for name, value in self._original.items() if name in TORCH_ATTRIBUTES})
+        current.pop(ACCELERATE_FLAG, None)
+        for name in self._registries:
+            _refill(current[name], self._contents[name])
+        # Local buffers keep their values and their device, unless the call has cast them, which may have lost digits.
+        for name, buffer in local_buffers.items():
+            original = self._contents["_buffers"][name]
+            was_cast = original is not None and buffer is not None and original.dtype != buffer.dtype
+            current["_buffers"][name] = original.to(buffer.device) if was_cast else _clone_if_inference(buffer)
+        current.update(
+            {name: _clone_if_inference(value) for name, value in current.items() if type(value) is torch.Tensor}
+        )
+        self._names_before_call = set(current)
 
-    def _own_buffers(self) -> list[str]:
-        unsaved = self._contents.get("_non_persistent_buffers_set", ())
-        return [name for name, made in self._contents.get("_buffers", {}).items() if name in unsaved or made is None]
+    def _local_buffer_names(self) -> list[str]:
+        """Returns the buffers that are not in the `state_dict`, and so not in the job's model."""
+        non_persistent = self._contents.get("_non_persistent_buffers_set", ())
+        buffers = self._contents.get("_buffers", {})
+        return [name for name, buffer in buffers.items() if name in non_persistent or buffer is None]
 
-    def keep_values(self) -> None:
-        if self._values is None:
-            held = [*self._made.values(), *(self._contents["_buffers"][name] for name in self._own_buffers())]
-            self._values = [(t, t.clone()) for t in held if type(t) is torch.Tensor and not t.requires_grad]
+    def save_tensor_values(self) -> None:
+        if self._saved_values is None:
+            local_buffers = [self._contents["_buffers"][name] for name in self._local_buffer_names()]
+            tensors = [value for value in (*self._original.values(), *local_buffers) if type(value) is torch.Tensor]
+            self._saved_values = [(tensor, tensor.clone()) for tensor in tensors if not tensor.requires_grad]
 
     def reset(self) -> None:
-        left = {name: self._module._buffers.get(name) for name in self._own_buffers()}
-        object.__setattr__(self._module, "__class__", self._kind)  # a traced module would pass it on
-        _refill(vars(self._module), self._made)
+        local_buffers = {name: self._module._buffers.get(name) for name in self._local_buffer_names()}
+        object.__setattr__(self._module, "__class__", self._class)  # a traced module would forward an assignment
+        _refill(vars(self._module), self._original)
         for name, content in self._contents.items():
-            if content or self._made[name]:  # most are torch's tables of hooks, and empty
-                _refill(self._made[name], content)
-        for tensor, value in self._values or ():
-            if tensor.is_inference() or tensor._version:  # it was changed in place
+            if content or self._original[name]:  # most are torch's dicts of hooks, and empty
+                _refill(self._original[name], content)
+        for tensor, value in self._saved_values or ():
+            # `_version` counts the changes in place. An inference tensor has no such counter.
+            if tensor.is_inference() or tensor._version:
                 tensor.data = value.clone()
-        for name, buffer in left.items():
+        # The parameters stay on the device where the script has put them, so the restored buffers go there too.
+        for name, buffer in local_buffers.items():
             if buffer is not None:
-                made = self._module._buffers[name]
-                if made is not None:
-                    self._module._buffers[name] = made.to(buffer.device)
-        self._known = set(self._made)
+                original = self._module._buffers[name]
+                if original is not None:
+                    self._module._buffers[name] = original.to(buffer.device)
+        self._names_before_call = set(self._original)
 
-    def own_device(self) -> torch.device | None:
+    def tracked_device(self) -> torch.device | None:
         """Returns the device of a module that moves attributes of its own, as a metric of torchmetrics does."""
-        device = getattr(self._module, "device", None) if self._kind._apply is not torch.nn.Module._apply else None
+        device = getattr(self._module, "device", None) if self._class._apply is not torch.nn.Module._apply else None
         return device if isinstance(device, torch.device) else None
 
     def move_to(self, device: torch.device | None) -> None:
         """After `reset`, such attributes follow the parameters, which have stayed where the script put them."""
-        if device is not None and self.own_device() != device:
+        if device is not None and self.tracked_device() != device:
             self._module.to(device)
 
     def changed_numbers(self) -> list[str]:
-        made = self._made.get
+        get_original = self._original.get
         numbers = [
-            (n, value)
-            for n, value in vars(self._module).items()
-            if value is not made(n) and type(value) in (int, float)
+            (name, value)
+            for name, value in vars(self._module).items()
+            if value is not get_original(name) and type(value) in (int, float)
         ]
-        return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(made(name))]
+        # By `repr`, NaN equals NaN, and an original of any type can be compared.
+        return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(get_original(name))]
 
 
 class OriginalTensor:
@@ -158,21 +176,21 @@ class OriginalTensor:
     def __init__(self, tensor: torch.Tensor) -> None:
         self._tensor = tensor
         self._dtype = tensor.dtype
-        self._trained = tensor.requires_grad
+        self._requires_grad = tensor.requires_grad
         self._attributes = dict(vars(tensor))
-        self._values = tensor.data if is_frozen(tensor) else None
+        self._frozen_values = tensor.data if is_frozen(tensor) else None
 
     def restore(self) -> None:
         """Removes the gradient, hooks and everything else that was added. The tensor stays on its current device."""
         tensor = self._tensor
         tensor.grad = None
         if tensor.dtype != self._dtype:
-            values = tensor.data if self._values is None else self._values
+            values = tensor.data if self._frozen_values is None else self._frozen_values
             tensor.data = values.to(tensor.device, self._dtype)
         if tensor.is_inference():  # it was moved in inference mode, and could never be trained again
             tensor.data = tensor.data.clone()
-        if self._values is not None:
-            self._values = tensor.data
+        if self._frozen_values is not None:  # follow the tensor, so that no copy stays on its former device
+            self._frozen_values = tensor.data
         for name in ("_backward_hooks", "_post_accumulate_grad_hooks"):
             hooks = getattr(tensor, name, None)
             if hooks:
@@ -180,20 +198,20 @@ class OriginalTensor:
         vars(tensor).clear()
         vars(tensor).update(self._attributes)
         if tensor.is_leaf:
-            tensor.requires_grad_(self._trained)
+            tensor.requires_grad_(self._requires_grad)
 
 
 class FrozenSample:
     """A sample of a frozen tensor's values, which shows whether the script has changed the tensor."""
 
     def __init__(self, tensor: torch.Tensor) -> None:
-        self._some = self._of(tensor)
+        self._sample = self._take_sample(tensor)
 
     def changed(self, tensor: torch.Tensor) -> bool:
-        return tensor.dtype == self._some.dtype and not torch.equal(self._of(tensor), self._some)
+        return tensor.dtype == self._sample.dtype and not torch.equal(self._take_sample(tensor), self._sample)
 
     @staticmethod
-    def _of(tensor: torch.Tensor) -> torch.Tensor:
+    def _take_sample(tensor: torch.Tensor) -> torch.Tensor:
         flat = getattr(tensor, "to_local", tensor.detach)().detach().reshape(-1)  # of a DTensor, this rank's part
         return flat[:: max(1, len(flat) // 1024)].cpu().clone()
 
@@ -206,7 +224,7 @@ def is_frozen(tensor: torch.Tensor) -> bool:
     return tensor.is_floating_point() and bool(torch.isinf(tensor).any())
 
 
-def _trainable(tensor: torch.Tensor | None) -> torch.Tensor | None:
+def _clone_if_inference(tensor: torch.Tensor | None) -> torch.Tensor | None:
     """Returns a normal copy of a tensor that was made in inference mode, which autograd would refuse."""
     return tensor.clone() if tensor is not None and tensor.is_inference() else tensor
 

@@ -21,69 +21,71 @@ SHARDED = (
 
 
 def as_tensor(array: Any) -> torch.Tensor:
-    if array.dtype.name == "bfloat16":
+    if array.dtype.name == "bfloat16":  # which `from_numpy` does not know
         return torch.from_numpy(array.view(np.uint16)).view(torch.bfloat16)
     return torch.from_numpy(array)
 
 
 def as_sent(tensor: torch.Tensor) -> Any:
-    """Converts a tensor of the module. Complex numbers are sent as pairs of real ones."""
+    """Converts a tensor of the module to an array of the job's model. Complex numbers become pairs of real ones."""
     return as_array(torch.view_as_real(tensor.detach().resolve_conj()) if tensor.is_complex() else tensor)
 
 
-def as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
-    """Converts an array of the job's model for the module's ``own`` tensor."""
+def as_received(array: Any, like: torch.Tensor) -> torch.Tensor:
+    """The inverse of `as_sent`. ``like`` is the module's tensor, which tells whether pairs are complex numbers."""
     value = as_tensor(array)
-    return torch.view_as_complex(value) if own.is_complex() and value.shape[-1:] == (2,) else value
+    return torch.view_as_complex(value) if like.is_complex() and value.shape[-1:] == (2,) else value
 
 
 def registered_tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:
     """Returns the parameters and registered buffers of `state_dict`. A layer may put other tensors there, such as the
     constants of its quantization, which every silo makes for itself."""
-    found = {n: t for n, t in module.state_dict(keep_vars=True).items() if isinstance(t, torch.Tensor)}
+    state_dict = module.state_dict(keep_vars=True)
+    tensors = {name: value for name, value in state_dict.items() if isinstance(value, torch.Tensor)}
     registered = {*module.parameters(), *module.buffers()}
-    others = [name for name, tensor in found.items() if tensor not in registered and not tensor.requires_grad]
-    addresses = {tensor.data_ptr() for tensor in registered if not tensor.is_sparse} if others else set()
-    for name in others:
-        if found[name].data_ptr() not in addresses:  # else it is a detached parameter or buffer
-            del found[name]
-    return found
+    unregistered = [name for name, tensor in tensors.items() if tensor not in registered and not tensor.requires_grad]
+    addresses = {tensor.data_ptr() for tensor in registered if not tensor.is_sparse} if unregistered else set()
+    for name in unregistered:
+        if tensors[name].data_ptr() not in addresses:  # else it is a detached parameter or buffer
+            del tensors[name]
+    return tensors
 
 
-def refuse_sharded(model: torch.nn.Module | Mapping[str, Any], fault: str = SHARDED) -> None:
+def refuse_sharded(model: torch.nn.Module | Mapping[str, Any], message: str = SHARDED) -> None:
     """Raises Unsupported if a module or a `state_dict` is spread over ranks. A tensor of it has no memory of its own to
     read, or only a part of the values."""
+    # These are slow to import, and nothing can be sharded unless the user's code has imported them.
     fsdp = sys.modules.get("torch.distributed.fsdp")
     dtensor = sys.modules.get("torch.distributed.tensor")
-    kinds = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (dtensor, "DTensor"))
-    sharded = tuple(getattr(package, name) for package, name in kinds if hasattr(package, name))
-    if not sharded:
+    candidates = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (dtensor, "DTensor"))
+    sharded_types = tuple(getattr(package, name) for package, name in candidates if hasattr(package, name))
+    if not sharded_types:
         return
-    parts = model.items() if isinstance(model, Mapping) else (*model.named_modules(), *model.named_parameters())
-    for name, part in parts:
-        if isinstance(part, sharded):
-            raise Unsupported(f"{repr(name) if name else 'the module'} {fault}")
+    members = model.items() if isinstance(model, Mapping) else (*model.named_modules(), *model.named_parameters())
+    for name, member in members:
+        if isinstance(member, sharded_types):
+            raise Unsupported(f"{repr(name) if name else 'the module'} {message}")
 
 
-def by_plain_name(module: torch.nn.Module) -> dict[str, torch.Tensor]:
-    """Returns the tensors of `state_dict` by their names in the plain module, without the prefixes that are added by
-    compiling it, by averaging its steps, or by training on several devices."""
-    wrapping = DataParallel | DistributedDataParallel | AveragedModel
-    wrappers = [path for path, part in module.named_modules() if isinstance(part, wrapping)]
-    return {plain(name, wrappers): tensor for name, tensor in registered_tensors(module).items()}
+def unwrapped_state_dict(module: torch.nn.Module) -> dict[str, torch.Tensor]:
+    """Returns the parameters and buffers by the names that they have without torch.compile, DDP or AveragedModel."""
+    wrapper_types = DataParallel | DistributedDataParallel | AveragedModel
+    wrapper_paths = [path for path, submodule in module.named_modules() if isinstance(submodule, wrapper_types)]
+    return {_strip_wrappers(name, wrapper_paths): tensor for name, tensor in registered_tensors(module).items()}
 
 
-def names_by_tensor(tensors: Mapping[str, torch.Tensor]) -> list[list[str]]:
-    """Returns the names of each tensor. Tied weights have several."""
+def group_tied_names(tensors: Mapping[str, torch.Tensor]) -> list[list[str]]:
+    """Returns one list of names for each tensor. Tied weights have several."""
     names: dict[int, list[str]] = {}
     for name, tensor in tensors.items():
         names.setdefault(id(tensor), []).append(name)
     return list(names.values())
 
 
-def plain(name: str, wrappers: list[str]) -> str:
-    """Returns a tensor's name without the prefixes that DDP and torch.compile add."""
-    for path in sorted(wrappers, key=len, reverse=True):
+def _strip_wrappers(name: str, wrapper_paths: list[str]) -> str:
+    """With a wrapper at "encoder", "encoder.module._orig_mod.weight" becomes "encoder.weight"."""
+    # Inner wrappers come first, since their paths contain the prefixes of outer ones.
+    for path in sorted(wrapper_paths, key=len, reverse=True):
         inner = f"{path}.module." if path else "module."
         if name.startswith(inner):
             name = f"{path}.{name.removeprefix(inner)}" if path else name.removeprefix(inner)

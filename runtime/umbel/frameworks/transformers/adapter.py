@@ -122,8 +122,8 @@ def federate(
         >>> run.history[-1]["loss"] < 0.1
         True
     """
-    given = (model, trainer, examples)
-    client = TransformersClient(*given) if parallel is None else ParallelTrainerClient(*given).across_ranks(parallel)
+    args = (model, trainer, examples)
+    client = TransformersClient(*args) if parallel is None else ParallelTrainerClient(*args).declare_parallel(parallel)
     return client.declare(num_examples, stops_early)
 
 
@@ -163,9 +163,9 @@ class TransformersClient(TrainerClient):
         if ctx._dp_sgd is None:
             return self._measure(parameters, batches, ctx)
         self._reference(ctx)
-        made = self._module(ctx)
-        module = made.restored(self._guest).eval()
-        made.load(parameters)
+        managed = self._managed_module(ctx)
+        module = managed.restore(self._client_token).eval()
+        managed.load(parameters)
         return evaluate_rows(self._trainer(module, ctx), batches, ctx._dp_sgd.metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
@@ -174,10 +174,10 @@ class TransformersClient(TrainerClient):
 
     def _reference(self, ctx: Context) -> ReferenceWeights:
         """The first call has to come before the module gets the weights of a round."""
-        made = self._module(ctx)
-        if made not in _references:
-            _references[made] = ReferenceWeights(made.restored(self._guest))
-        return _references[made]
+        managed = self._managed_module(ctx)
+        if managed not in _references:
+            _references[managed] = ReferenceWeights(managed.restore(self._client_token))
+        return _references[managed]
 
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
         trainer = self._trainer(module, ctx)
@@ -220,7 +220,7 @@ class TransformersClient(TrainerClient):
     def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
         trainer = self._reference(ctx).trainer(
             lambda: self._train(module, self._examples.as_returned(ctx), ctx),
-            lambda: self._module(ctx).restored(self._guest),
+            lambda: self._managed_module(ctx).restore(self._client_token),
         )
         if not isinstance(trainer, Trainer):
             raise Unsuitable(

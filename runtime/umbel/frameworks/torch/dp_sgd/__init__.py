@@ -7,5 +7,5 @@ A script of `federate` keeps its own loop. It gets Poisson batches, and its `bac
 gradient in ``.grad``: see `training`, `batches` and `gradients`. The bound then needs a loss that does not mix
 examples, which `probe` tests.
 
-In both ways the model is measured on one example at a time, for which `evaluation` takes torch's loaders apart.
+In both ways the model is measured on one example at a time, for which `evaluation` splits torch's loaders.
 """

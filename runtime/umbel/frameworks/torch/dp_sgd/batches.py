@@ -17,20 +17,20 @@ from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
 from umbel.sdk.loaders import length_of
 
-FEWEST_ROWS = 2  # scripts fail on an empty batch, and many on one row, which `squeeze` removes
-LOADING = ("collate_fn", "num_workers", "pin_memory", "timeout", "worker_init_fn", "multiprocessing_context")
+MIN_ROWS = 2  # scripts fail on an empty batch, and many on one row, which `squeeze` removes
+LOADER_OPTIONS = ("collate_fn", "num_workers", "pin_memory", "timeout", "worker_init_fn", "multiprocessing_context")
 
 
 @dataclass(eq=False, slots=True)
 class DrawnBatch:
-    """A batch of ``rows``, of which the first ``examples`` count. The others only fill it up."""
+    """A batch of ``rows``, of which the first ``examples`` were sampled. The others are padding."""
 
     examples: int
     rows: int
-    used: bool = False
+    used: bool = False  # `backward` has been called for it
 
 
-class StandIn:
+class LoaderProxy:
     """A base class with the attributes of the script's DataLoader; subclasses make the batches. ``rate``: each
     example's chance to be in a batch."""
 
@@ -53,40 +53,43 @@ class StandIn:
         return getattr(object.__getattribute__(self, "_loader"), name)
 
 
-class PoissonBatches(StandIn):
+class PoissonBatches(LoaderProxy):
     """A loader of Poisson batches, with as many batches as the script's own loader. Each example is in each of them by
     chance, independently of all else.
     """
 
-    def __init__(self, loader: Any, draws: RandomSource) -> None:
+    def __init__(self, loader: Any, random_source: RandomSource) -> None:
         super().__init__(loader)
         refuse_repeated_rows(loader.dataset, self._indices)
-        self._draws = draws
+        self._random_source = random_source
 
     def __iter__(self) -> Iterator[Any]:
-        self._draws.seed_user_code(self._loader)
-        waiting: deque[DrawnBatch] = deque()  # workers load ahead
-        settings = {name: getattr(self._loader, name) for name in LOADING}
-        for batch in data.DataLoader(self.dataset, batch_sampler=self._draw(waiting), **settings):
-            self.current = waiting.popleft()
+        self._random_source.seed_user_code(self._loader)
+        # Workers prefetch, so the batch that the script gets is not the one that was sampled last.
+        prefetched: deque[DrawnBatch] = deque()
+        options = {name: getattr(self._loader, name) for name in LOADER_OPTIONS}
+        for batch in data.DataLoader(self.dataset, batch_sampler=self._sample_batches(prefetched), **options):
+            self.current = prefetched.popleft()
             yield batch
 
-    def _draw(self, waiting: deque[DrawnBatch]) -> Iterator[list[Any]]:
+    def _sample_batches(self, prefetched: deque[DrawnBatch]) -> Iterator[list[Any]]:
         for _ in range(len(self)):
-            chosen = np.flatnonzero(self._draws.uniform(len(self._indices)) < self.rate).tolist()
-            rows = chosen if len(chosen) >= FEWEST_ROWS else (chosen or [0]) * FEWEST_ROWS
-            waiting.append(DrawnBatch(len(chosen), len(rows)))
+            sampled = np.flatnonzero(self._random_source.uniform(len(self._indices)) < self.rate).tolist()
+            # [7] is padded to [7, 7], and [] to [0, 0]. The gradients of the padding are dropped.
+            rows = sampled if len(sampled) >= MIN_ROWS else (sampled or [0]) * MIN_ROWS
+            prefetched.append(DrawnBatch(len(sampled), len(rows)))
             yield [self._indices[row] for row in rows]
 
 
-class FixedBatches(StandIn):
-    """A loader whose every batch has the examples in ``items``."""
+class FixedBatches(LoaderProxy):
+    """The probe's loader, whose every batch has the examples in ``items``."""
 
     items: Sequence[Any] = ()
 
     def sample(self, count: int, uniform: Callable[[int], NDArray[np.float64]]) -> list[Any]:
         """Returns random examples. They repeat only if the dataset has too few."""
-        rows = np.resize(np.argsort(uniform(len(self._indices))), count).tolist()
+        permutation = np.argsort(uniform(len(self._indices)))
+        rows = np.resize(permutation, count).tolist()
         return [self.dataset[self._indices[row]] for row in rows]
 
     def __iter__(self) -> Iterator[Any]:

@@ -14,7 +14,7 @@ from umbel.frameworks.common.examples import ExamplesOf, Loader
 from umbel.frameworks.torch.adapter import Source, TorchClient
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.units import Persons, units_of
+from umbel.frameworks.torch.dp_sgd.units import Persons, group_rows_by_unit
 from umbel.sdk.api import Client, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context
@@ -109,7 +109,7 @@ class LossClient(TorchClient):
             return super().num_examples(ctx)
         loader: Any = self._examples.train(self._same_context(ctx))
         indices = indices_of(loader)
-        return len(units_of(loader.dataset, indices, self._persons))
+        return len(group_rows_by_unit(loader.dataset, indices, self._persons))
 
     def check_dp_sgd(self, ctx: Context) -> str:
         ctx = self._same_context(ctx)
@@ -119,30 +119,30 @@ class LossClient(TorchClient):
             [str(training.noise), *(remark.text for remark in training.compare_with_batches(ctx))]
         )
 
-    def _check_terms(self, ctx: Context) -> None:
+    def _check_privacy_terms(self, ctx: Context) -> None:
         if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):
             raise refusals.refusal(refusals.NO_PERSONS if ctx._dp_sgd.persons else refusals.ONLY_EXAMPLES)
 
     def _new_training(self, ctx: Context) -> DeclaredTraining:
-        self._check_terms(ctx)
+        self._check_privacy_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
         from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
 
-        module = self._module(ctx).restored(self._guest)
+        module = self._managed_module(ctx).restore(self._client_token)
         if not module.training:  # it was loaded that way; parts that the factory has put into evaluation mode stay so
             module.train()
         loader = self._examples.train(ctx)
         length = self._length(ctx)
-        return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *given: self._train(*given, ctx))
+        return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *args: self._train(*args, ctx))
 
-    def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
+    def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
         """There is no script whose loop would have to be made private."""
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         training = self._new_training(ctx)
         self._training = training
         if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
-            self._module(ctx).load(parameters)
+            self._managed_module(ctx).load(parameters)
             ctx._progress.remarks += tuple(training.compare_with_batches(ctx))
         try:
             update = super()._fit(parameters, ctx)
@@ -151,7 +151,7 @@ class LossClient(TorchClient):
             self._optimizer = None
         ctx._progress.remarks += training.report(ctx.round)
         if training.noise is not None:
-            training.noise.vouch()
+            training.noise.confirm_applied()
         return update
 
     def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:

@@ -1,8 +1,8 @@
-"""Computes each unit's gradient from the loss of one example, clips it, and adds it to a sum.
+"""Computes the gradient of each privacy unit, which is an example or a person, clips it, and adds it to a sum.
 
 The loss never sees two examples. It runs under `torch.func.vmap`, which gives the results of separate calls. If vmap
 cannot run the model, it is called for one example after the other, which works for whatever autograd does.
-Under vmap, the gradients of linear layers and embeddings are held as `factors`.
+Under vmap, the gradients of linear layers and embeddings are never materialized: `factors` has their ghost clipping.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.utils._pytree import tree_leaves, tree_map
 
 from umbel.frameworks.torch.dp_sgd import refusals
-from umbel.frameworks.torch.dp_sgd.factors import Factors, Plan, Taps, plan_of
+from umbel.frameworks.torch.dp_sgd.factors import Factors, GhostPlan, LayerRecorder, plan_ghost_clipping
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
@@ -27,25 +27,26 @@ from umbel.sdk.api import Unsupported
 
 log = logging.getLogger("umbel.client")
 
-# Limits for the gradients that exist at a time.
-MOST_VALUES = 1 << 22
-MOST_UNITS = 256
-MOST_SAVED = 1 << 24  # values that wait for the backward pass
+# Limits for the memory of one microbatch.
+MAX_GRADIENT_VALUES = 1 << 22
+MAX_UNITS = 256
+MAX_ACTIVATIONS = 1 << 24  # values that are saved for the backward pass
 
 Loss = Callable[[nn.Module, Any], Any]
 
 
-def loaded_at_once(module: nn.Module, first: UnitGroup, persons: bool) -> int:
+def choose_microbatch_size(module: nn.Module, first: UnitGroup, persons: bool) -> int:
     """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
     leaves = tree_leaves([stack.batches for stack in first.stacks])
-    values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
-    return max(1, min(part_size(module) if persons else MOST_UNITS, MOST_SAVED // max(1, values)))
+    input_values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
+    max_units = _max_full_gradients(module) if persons else MAX_UNITS
+    return max(1, min(max_units, MAX_ACTIVATIONS // max(1, input_values)))
 
 
-def part_size(module: nn.Module) -> int:
+def _max_full_gradients(module: nn.Module) -> int:
     """Returns how many whole gradients of the module may exist at a time."""
-    values: int = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
-    return max(1, min(MOST_UNITS, MOST_VALUES // max(1, values)))
+    gradient_values: int = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
+    return max(1, min(MAX_UNITS, MAX_GRADIENT_VALUES // max(1, gradient_values)))
 
 
 class ClippedGradients:
@@ -60,38 +61,51 @@ class ClippedGradients:
         self._clip = clip
         self.vectorized = vectorized
         self._with_loss = _WithLoss(module, loss)
-        self._named = {
+        self._named_parameters = {
             name: parameter for name, parameter in self._with_loss.named_parameters() if parameter.requires_grad
         }
-        self.parameters = list(self._named.values())
-        self._plans: dict[object, Plan] = {}  # by the form of the examples
+        self.parameters = list(self._named_parameters.values())
+        self._plans: dict[object, GhostPlan] = {}  # by the shapes and dtypes of the examples
         self.counts = GradientCounts()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
 
     def zeros(self, *rows: int) -> list[Tensor]:
         """Returns a tensor like each parameter, in at least float32."""
-        return [p.new_zeros((*rows, *p.shape), dtype=_wide(p)) for p in self.parameters]
+        return [p.new_zeros((*rows, *p.shape), dtype=_at_least_float32(p)) for p in self.parameters]
 
-    def add(self, part: UnitGroup, totals: list[Tensor]) -> None:
-        """Adds the units of a part to ``totals``. With a clip, a gradient that is not finite counts as zero."""
-        if len(part.sizes) == sum(part.sizes):
-            for _, gradients in self._by_example(part, factored=True):
+    def add(self, microbatch: UnitGroup, totals: list[Tensor]) -> None:
+        """Adds each unit's clipped gradient to ``totals``. With a clip, one that is not finite counts as zero."""
+        one_example_per_unit = len(microbatch.sizes) == sum(microbatch.sizes)
+        if one_example_per_unit:
+            for _, gradients in self._per_example_gradients(microbatch, factored=True):
                 self._add_clipped(gradients, totals)
             return
-        sizes = torch.tensor(part.sizes)
-        owners = torch.repeat_interleave(sizes)
+        # A person's gradients are averaged before they are clipped, so they have to be materialized.
+        sizes = torch.tensor(microbatch.sizes)
+        unit_of_example = torch.repeat_interleave(sizes)  # sizes [2, 1] give [0, 0, 1]
         sums = self.zeros(len(sizes))
-        for places, gradients in self._by_example(part, factored=False):
+        for indices, gradients in self._per_example_gradients(microbatch, factored=False):
             for total, rows in zip(sums, gradients, strict=True):
                 assert isinstance(rows, Tensor), "they are not factored"
-                total.index_add_(0, owners[places].to(total.device), rows.to(total.dtype))
-        self._add_clipped([total.div_(sizes.to(total).view(-1, *[1] * (total.dim() - 1))) for total in sums], totals)
+                total.index_add_(0, unit_of_example[indices].to(total.device), rows.to(total.dtype))
+        means = [total.div_(sizes.to(total).view(-1, *[1] * (total.dim() - 1))) for total in sums]
+        self._add_clipped(means, totals)
 
     def _add_clipped(self, gradients: Sequence[Tensor | Factors], totals: list[Tensor]) -> None:
-        rows = [it.reshape(len(it), -1).to(_wide(it)) if isinstance(it, Tensor) else it for it in gradients]
-        parts = [it.norms() if isinstance(it, Factors) else torch.linalg.vector_norm(it, dim=1) for it in rows]
-        norms = torch.stack([part.cpu().double() for part in parts]).square().sum(0).sqrt()
+        """Adds Σᵢ min(1, clip / ‖gᵢ‖)·gᵢ, where the norm is over all parameters. With a clip of 1, the gradients (3, 4)
+        and (0.1, 0) add (0.7, 0.8). Both arguments have an entry for each parameter."""
+        flat_gradients: list[Tensor | Factors] = []
+        norms_by_parameter = []
+        for gradient in gradients:
+            if isinstance(gradient, Factors):
+                flat_gradients.append(gradient)
+                norms_by_parameter.append(gradient.norms())
+            else:
+                rows = gradient.reshape(len(gradient), -1).to(_at_least_float32(gradient))
+                flat_gradients.append(rows)
+                norms_by_parameter.append(torch.linalg.vector_norm(rows, dim=1))
+        norms = torch.stack([norm.cpu().double() for norm in norms_by_parameter]).square().sum(0).sqrt()
         self.counts.count(norms)
         if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
             counted = torch.ones_like(norms, dtype=torch.bool)
@@ -99,88 +113,100 @@ class ClippedGradients:
         else:
             counted = norms.isfinite()
             scales = (self._clip / norms).clamp(max=1)[counted]
-        for total, values in zip(totals, rows, strict=True):
+        for total, values in zip(totals, flat_gradients, strict=True):
             if isinstance(values, Factors):
                 values.add_to(total, counted, scales)
             else:
-                kept = values if counted.all() else values[counted.to(values.device)]
-                total += (scales.to(kept) @ kept).view(total.shape)
+                rows = values if counted.all() else values[counted.to(values.device)]
+                total += (scales.to(rows) @ rows).view(total.shape)
 
-    def _by_example(self, part: UnitGroup, *, factored: bool) -> Iterator[tuple[list[int], Sequence[Tensor | Factors]]]:
-        """Yields the places of some examples, and for each parameter their gradients as rows or as factors."""
-        for stack in part.stacks:
-            plan = self._plan(stack) if self._can_map(stack, slice(None)) else Plan()
-            plan = plan if factored else Plan((), plan.values)
-            built = sum(parameter.numel() for parameter in set(self.parameters) - plan.weights)
-            at_once = max(1, min(MOST_UNITS, MOST_VALUES // max(1, built), MOST_SAVED // max(1, plan.values)))
-            for start in range(0, len(stack.places), at_once):
-                some = slice(start, start + at_once)
-                if self._can_map(stack, some) and (together := self._together(stack, some, plan)) is not None:
-                    yield stack.places[some], together
+    def _per_example_gradients(
+        self, microbatch: UnitGroup, *, factored: bool
+    ) -> Iterator[tuple[list[int], Sequence[Tensor | Factors]]]:
+        """Yields the indices of a chunk of examples, and for each parameter their gradients as rows or as factors."""
+        for stack in microbatch.stacks:
+            plan = self._get_plan(stack) if self._can_vmap(stack, slice(None)) else GhostPlan()
+            if not factored:
+                plan = GhostPlan((), plan.activations)
+            materialized = sum(parameter.numel() for parameter in set(self.parameters) - plan.weights)
+            limits = (MAX_GRADIENT_VALUES // max(1, materialized), MAX_ACTIVATIONS // max(1, plan.activations))
+            chunk_size = max(1, min(MAX_UNITS, *limits))
+            for start in range(0, len(stack.indices), chunk_size):
+                chunk = slice(start, start + chunk_size)
+                if self._can_vmap(stack, chunk) and (gradients := self._vmap_gradients(stack, chunk, plan)) is not None:
+                    yield stack.indices[chunk], gradients
                 else:
-                    for number in range(len(stack.places))[some]:
-                        yield [stack.places[number]], self._alone(stack.single(number))
+                    for row in range(len(stack.indices))[chunk]:
+                        yield [stack.indices[row]], self._single_gradient(stack.single(row))
 
-    def _can_map(self, stack: ExampleStack, some: slice) -> bool:
+    def _can_vmap(self, stack: ExampleStack, chunk: slice) -> bool:
         hooked = any(parameter._backward_hooks for parameter in self.parameters)  # vmap would not call them
-        return self.vectorized and stack.stacked and len(stack.places[some]) > 1 and not hooked
+        return self.vectorized and stack.stacked and len(stack.indices[chunk]) > 1 and not hooked
 
-    def _plan(self, stack: ExampleStack) -> Plan:
-        form = tuple((leaf.shape[1:], leaf.dtype) for leaf in tree_leaves(stack.batches))
-        if form not in self._plans:
+    def _get_plan(self, stack: ExampleStack) -> GhostPlan:
+        signature = tuple((leaf.shape[1:], leaf.dtype) for leaf in tree_leaves(stack.batches))
+        if signature not in self._plans:
             batch = tree_map(torch.clone, stack.single(0))
             frozen = [*self._module.parameters()]
             try:
-                with torch.random.fork_rng([]):
-                    plan = plan_of(lambda: _one_number(self._with_loss(batch)), self.parameters, frozen)
-            except Exception:  # a fault of the script's own is raised again by the loop
-                plan = Plan((), MOST_SAVED)
-            self._plans[form] = plan
-        return self._plans[form]
+                with torch.random.fork_rng([]):  # the trial must not shift the random numbers of dropout
+                    plan = plan_ghost_clipping(lambda: _require_scalar(self._with_loss(batch)), self.parameters, frozen)
+            except Exception:
+                # This plan allows one example at a time. An error in the user's loss is raised again there.
+                plan = GhostPlan((), MAX_ACTIVATIONS)
+            self._plans[signature] = plan
+        return self._plans[signature]
 
-    def _together(self, stack: ExampleStack, some: slice, plan: Plan) -> list[Tensor | Factors] | None:
-        """Returns None if vmap cannot compute these gradients."""
+    def _vmap_gradients(self, stack: ExampleStack, chunk: slice, plan: GhostPlan) -> list[Tensor | Factors] | None:
+        """Returns each parameter's per-example gradients, or None if vmap cannot compute them."""
         factored = plan.weights
 
-        def loss(values: dict[str, Tensor], added: list[Tensor], batch: Any) -> tuple[Tensor, list[Tensor]]:
-            with Taps(factored, added) as taps:
-                value = _one_number(torch.func.functional_call(self._with_loss, values, (batch,)))
-            if [id(call.weight) for call in taps.calls] != [id(call.weight) for call in plan.calls]:
+        def loss(weights: dict[str, Tensor], output_zeros: list[Tensor], batch: Any) -> tuple[Tensor, list[Tensor]]:
+            with LayerRecorder(factored, output_zeros) as recorder:
+                value = _require_scalar(torch.func.functional_call(self._with_loss, weights, (batch,)))
+            if [id(call.weight) for call in recorder.calls] != [id(call.weight) for call in plan.calls]:
                 raise RuntimeError("the layers are not called as in the trial")
-            return value, taps.inputs
+            return value, recorder.inputs
 
-        values = {name: parameter.detach() for name, parameter in self._named.items() if parameter not in factored}
+        weights = {name: p.detach() for name, p in self._named_parameters.items() if p not in factored}
+        output_zeros = [call.output for call in plan.calls]
         # A copy, since the loss may change its batch in place before vmap fails.
-        batches = tree_map(lambda tensor: tensor[some].clone(), stack.batches)
-        differentiated = torch.func.grad_and_value(loss, (0, 1), has_aux=True)
-        mapped = torch.func.vmap(differentiated, (None, None, 0), randomness="different")
+        batches = tree_map(lambda tensor: tensor[chunk].clone(), stack.batches)
+        # The derivative by `weights` gives ordinary gradients. That by `output_zeros` gives the gradients at the
+        # outputs of the factored layers.
+        differentiated = torch.func.grad_and_value(loss, argnums=(0, 1), has_aux=True)
+        mapped = torch.func.vmap(differentiated, in_dims=(None, None, 0), randomness="different")
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", "There is a performance drop")
-                (built, at_outputs), (losses, inputs) = mapped(values, [call.output for call in plan.calls], batches)
+                (materialized, output_gradients), (losses, inputs) = mapped(weights, output_zeros, batches)
+            # All parameters were detached, so the losses require a gradient only if one was reached in another way.
             if not losses.requires_grad:
-                uses = list(zip(plan.calls, inputs, at_outputs, strict=True))
-                return [
-                    built[name] if name in built else Factors.of([use for use in uses if use[0].weight is parameter])
-                    for name, parameter in self._named.items()
-                ]
+                uses = list(zip(plan.calls, inputs, output_gradients, strict=True))
+                gradients: list[Tensor | Factors] = []
+                for name, parameter in self._named_parameters.items():
+                    if name in materialized:
+                        gradients.append(materialized[name])
+                    else:
+                        gradients.append(Factors.of([use for use in uses if use[0].weight is parameter]))
+                return gradients
             reason = "it holds on to a parameter, whose gradient vmap would miss"
         except Unsupported:
             raise
-        except Exception as error:  # a fault of the script's own is raised again by the loop
+        except Exception as error:  # an error in the user's loss is raised again by `_single_gradient`
             reason = type(error).__name__
         log.info("the loss is computed for one example after the other, since vmap cannot run it (%s)", reason)
         self.vectorized = False
         return None
 
-    def _alone(self, batch: Any) -> list[Tensor]:
-        loss = _one_number(self._loss(self._module, batch))
+    def _single_gradient(self, batch: Any) -> list[Tensor]:
+        loss = _require_scalar(self._loss(self._module, batch))
         if any(parameter._post_accumulate_grad_hooks for parameter in self.parameters):  # it could take a step
             raise refusal(refusals.HOOK_ON_EXAMPLE)
-        return [gradient[None] for gradient in gradients_of(loss, self.parameters)]
+        return [gradient[None] for gradient in compute_gradients(loss, self.parameters)]
 
 
-def gradients_of(loss: Tensor, parameters: list[Tensor]) -> list[Tensor]:
+def compute_gradients(loss: Tensor, parameters: list[Tensor]) -> list[Tensor]:
     """Returns the dense gradients, and leaves none in ``.grad``. It calls `backward`, because `torch.autograd.grad`
     fails on a reentrant checkpoint, or misses the parameters in it."""
     for parameter in parameters:
@@ -209,12 +235,12 @@ class _WithLoss(nn.Module):  # type: ignore[misc]
         return self._loss(batch)
 
 
-def _one_number(loss: Any) -> Tensor:
+def _require_scalar(loss: Any) -> Tensor:
     if not isinstance(loss, Tensor) or loss.numel() != 1:
-        found = f"a tensor of shape {tuple(loss.shape)}" if isinstance(loss, Tensor) else f"a {type(loss).__name__}"
-        raise refusal(refusals.NO_NUMBER, found)
+        actual = f"a tensor of shape {tuple(loss.shape)}" if isinstance(loss, Tensor) else f"a {type(loss).__name__}"
+        raise refusal(refusals.NO_NUMBER, actual)
     return loss.reshape(())
 
 
-def _wide(tensor: Tensor) -> torch.dtype:
+def _at_least_float32(tensor: Tensor) -> torch.dtype:
     return torch.promote_types(tensor.dtype, torch.float32)

@@ -1,4 +1,4 @@
-"""Tells a silo's people if the declared loss means something else for one example than for a batch.
+"""Warns in the silo's log if the declared loss means something else for one example than for a batch.
 
 The mean of `cross_entropy` cancels the class weight of a single example, and a Cox loss has nothing to compare it with.
 So the loss is called on a few rows together and on each of them alone, and the gradients are compared. This runs on a
@@ -17,8 +17,8 @@ import torch
 from torch import Tensor, nn
 
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import Loss, gradients_of
-from umbel.frameworks.torch.dp_sgd.repeatable import HALVES, MEAN, RepeatableMode
+from umbel.frameworks.torch.dp_sgd.clipping import Loss, compute_gradients
+from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, RepeatableMode
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
@@ -45,10 +45,10 @@ DIFFERS = Remark(
 )
 
 
-def compare(module: nn.Module, loss: Loss, loader: Any, ctx: Context) -> list[Remark]:
+def compare_batch_and_example_losses(module: nn.Module, loss: Loss, loader: Any, ctx: Context) -> list[Remark]:
     """Returns at most one remark, and none if the loss cannot take a batch. Seeds the global generators again."""
-    mode = _Watching()
-    found = []
+    mode = _ClassWeightDetector()
+    remarks = []
 
     def reseed() -> None:
         seed_globals(ctx.seed, ctx.round, ctx.silo)
@@ -57,40 +57,44 @@ def compare(module: nn.Module, loss: Loss, loader: Any, ctx: Context) -> list[Re
         trial = _Trial(module, loss, loader.collate_fn, mode, reseed)
         indices = indices_of(loader)
         size = min(ROWS, loader.batch_sampler.batch_size)
-        places = np.random.default_rng(ctx.round).choice(len(indices), min(len(indices), BATCHES * size), False)
-        for start in range(0, len(places), size):
-            found += trial.compare([loader.dataset[indices[place]] for place in places[start : start + size].tolist()])
+        rows = np.random.default_rng(ctx.round).choice(len(indices), min(len(indices), BATCHES * size), replace=False)
+        for start in range(0, len(rows), size):
+            remarks += trial.compare([loader.dataset[indices[row]] for row in rows[start : start + size].tolist()])
     reseed()
     if mode.weights_cancel:
         return [WEIGHTS_CANCEL]
-    return [DIFFERS] if DIFFERS in found else found[:1]
+    return [DIFFERS] if DIFFERS in remarks else remarks[:1]
 
 
-class _Watching(RepeatableMode):
+class _ClassWeightDetector(RepeatableMode):
     """A repeatable mode that refuses nothing. It sees class weights cancel even if the rows lack the rare class."""
 
     def __init__(self) -> None:
         super().__init__(0)
         self.weights_cancel = False
 
-    def _check(self, name: str, given: dict[str, Any]) -> None:
-        if name.startswith("nll_loss") and given["reduction"] == MEAN and given["target"].numel() == 1:
-            self.weights_cancel |= given["weight"] is not None and len(given["weight"].unique()) > 1
+    def _check(self, name: str, arguments: dict[str, Any]) -> None:
+        if name.startswith("nll_loss") and arguments["reduction"] == MEAN and arguments["target"].numel() == 1:
+            self.weights_cancel |= arguments["weight"] is not None and len(arguments["weight"].unique()) > 1
 
 
 class _Trial:
     """A copy of the module, on which each call of the loss gets the same random numbers."""
 
     def __init__(
-        self, module: nn.Module, loss: Loss, collate: Callable[..., Any], mode: _Watching, reseed: Callable[[], None]
+        self,
+        module: nn.Module,
+        loss: Loss,
+        collate: Callable[..., Any],
+        mode: _ClassWeightDetector,
+        reseed: Callable[[], None],
     ) -> None:
-        frozen = {
-            id(parameter): parameter for parameter in module.parameters() if not parameter.requires_grad
-        }  # shared, as they may be large
-        self._module = deepcopy(module, frozen)
+        # The copy shares the frozen parameters, as they may be large.
+        frozen = {id(parameter): parameter for parameter in module.parameters() if not parameter.requires_grad}
+        self._module = deepcopy(module, memo=frozen)
         self._parameters = [parameter for parameter in self._module.parameters() if parameter.requires_grad]
         for parameter in self._parameters:
-            if parameter.dtype in HALVES:
+            if parameter.dtype in HALF_DTYPES:
                 parameter.data = parameter.data.float()
         self._loss = loss
         self._collate = collate
@@ -99,21 +103,22 @@ class _Trial:
 
     def compare(self, items: list[Any]) -> list[Remark]:
         """A gradient that is not finite gives no remark, since every comparison with it is false."""
-        summed = torch.zeros(())
-        norms = 0.0
+        gradient_sum = torch.zeros(())
+        norm_sum = 0.0
         for item in items:
             gradient = self._gradient([item])
-            summed = summed + gradient
-            norms = norms + float(gradient.norm())
-        together = self._gradient(items)
-        if norms < 1e-4 * float(together.norm()):
+            gradient_sum = gradient_sum + gradient
+            norm_sum = norm_sum + float(gradient.norm())
+        batch_gradient = self._gradient(items)
+        if norm_sum < 1e-4 * float(batch_gradient.norm()):
             return [COMPARES]
-        errors = (float((together * factor - summed).norm()) for factor in (1, len(items)))
-        return [DIFFERS] if all(error > TOLERANCE * norms for error in errors) else []
+        # The factor 1 fits a loss that is a sum, and the batch size one that is a mean.
+        errors = (float((batch_gradient * factor - gradient_sum).norm()) for factor in (1, len(items)))
+        return [DIFFERS] if all(error > TOLERANCE * norm_sum for error in errors) else []
 
     def _gradient(self, items: list[Any]) -> Tensor:
         self._reseed()
         batch = self._collate(items)
         with self._mode:
-            gradients = gradients_of(self._loss(self._module, batch).sum(), self._parameters)
+            gradients = compute_gradients(self._loss(self._module, batch).sum(), self._parameters)
         return torch.cat([gradient.flatten().cpu() for gradient in gradients])

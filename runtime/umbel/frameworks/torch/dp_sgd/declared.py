@@ -12,8 +12,8 @@ from torch import nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, loaded_at_once
-from umbel.frameworks.torch.dp_sgd.comparison import compare
+from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, choose_microbatch_size
+from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
@@ -39,11 +39,13 @@ class DeclaredTraining:
         loss: Loss,
     ) -> None:
         terms = ctx._dp_sgd
-        draws = RandomSource.of(ctx, terms is not None and terms.secret)
-        self.batches = UnitBatches(loader, persons, draws, lambda first: loaded_at_once(module, first, bool(persons)))
+        random_source = RandomSource.of(ctx, terms is not None and terms.secret)
+        self.batches = UnitBatches(
+            loader, persons, random_source, lambda first: choose_microbatch_size(module, first, bool(persons))
+        )
         if terms is not None and persons is None:
             refuse_repeated_rows(loader.dataset, indices_of(loader))
-        self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
+        self.noise = None if terms is None else RoundNoise(ctx, terms, random_source, self.batches, length)
         self._clip = math.inf if terms is None else terms.clip
         self._gradients = ClippedGradients(module, loss, self._clip)
         self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
@@ -53,7 +55,7 @@ class DeclaredTraining:
 
     def compare_with_batches(self, ctx: Context) -> list[Remark]:
         """Returns a remark if the loss of a batch does not follow from the losses of its examples."""
-        return compare(self._module, self._loss, self._loader, ctx)
+        return compare_batch_and_example_losses(self._module, self._loss, self._loader, ctx)
 
     def report(self, round_: int) -> tuple[Remark, ...]:
         """Returns remarks about the round's gradients. Without DP-SGD none is dropped, so none is reported as that."""
@@ -71,10 +73,10 @@ class DeclaredTraining:
         for name, parameter in self._module.named_parameters():
             if parameter.requires_grad and parameter not in self._trainable:
                 raise refusals.refusal(refusals.THAWED, repr(name))
-        held = {p for group in optimizer.param_groups for p in group["params"] if p.requires_grad}
-        if not held & self._trainable:
+        optimized = {p for group in optimizer.param_groups for p in group["params"] if p.requires_grad}
+        if not optimized & self._trainable:
             raise refusals.refusal(refusals.NOTHING_TRAINED)
-        for parameter in self._trainable - held:
+        for parameter in self._trainable - optimized:
             parameter.requires_grad_(False)
         self._gradients = ClippedGradients(self._module, self._loss, self._clip)
 
@@ -85,10 +87,12 @@ class DeclaredTraining:
                 self._step(optimizer, batch)
 
     def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[UnitGroup]) -> None:
+        """Takes a step along (noise + sum of the clipped gradients) / expected batch size."""
         parameters = self._gradients.parameters
-        totals = self._gradients.zeros() if self.noise is None else self.noise.for_step(parameters)
-        for part in batch:
-            self._gradients.add(part, totals)
+        totals = self._gradients.zeros() if self.noise is None else self.noise.draw_for_step(parameters)
+        for microbatch in batch:
+            self._gradients.add(microbatch, totals)
+        # Dividing by the actual size would reveal how many units were sampled.
         for parameter, total in zip(parameters, totals, strict=True):
             parameter.grad = total.div_(self.batches.expected_size).to(parameter.dtype)
         optimizer.step()

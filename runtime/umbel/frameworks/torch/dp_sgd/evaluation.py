@@ -1,4 +1,4 @@
-"""Takes torch's held-out loaders and datasets apart into examples, which `by_example` evaluates one at a time."""
+"""Splits torch's held-out loaders and datasets into examples, which `by_example` evaluates one at a time."""
 
 from __future__ import annotations
 
@@ -12,49 +12,49 @@ from umbel.frameworks.common.by_example.copies import Example, copies_of, exampl
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
-from umbel.frameworks.torch.dp_sgd.units import Persons, units_of
+from umbel.frameworks.torch.dp_sgd.units import Persons, group_rows_by_unit
 
 
 def held_out_units(held_out: Any, persons: Persons | None) -> Iterator[list[Example]]:
     """Yields the examples of each protected unit. Raises Unsupported."""
     if persons is None:
-        yield from ([example] for example in _examples_of(held_out))
+        yield from ([example] for example in _split_held_out(held_out))
         return
     if not isinstance(held_out, data.DataLoader) or isinstance(held_out.dataset, data.IterableDataset):
         raise refusal(refusals.HELD_OUT, f"the persons of a {type(held_out).__name__}")
-    for rows in units_of(held_out.dataset, _indices(held_out), persons):
-        yield [partial(_loader_of, held_out, held_out.dataset[index]) for index in rows]
+    for rows in group_rows_by_unit(held_out.dataset, _distinct_indices(held_out), persons):
+        yield [partial(_loader_of_copies, held_out, held_out.dataset[index]) for index in rows]
 
 
-def _examples_of(held_out: Any) -> Iterator[Example]:
+def _split_held_out(held_out: Any) -> Iterator[Example]:
     if isinstance(held_out, data.DataLoader) and held_out.batch_sampler is not None:
         dataset = held_out.dataset
-        streams = isinstance(dataset, data.IterableDataset)
-        indices = [] if streams else _indices(held_out)
+        is_stream = isinstance(dataset, data.IterableDataset)
+        indices = [] if is_stream else _distinct_indices(held_out)
         refuse_repeated_rows(dataset, indices)
-        for item in dataset if streams else (dataset[index] for index in indices):
-            yield partial(_loader_of, held_out, item)
+        for item in dataset if is_stream else (dataset[index] for index in indices):
+            yield partial(_loader_of_copies, held_out, item)
     elif isinstance(held_out, data.Dataset) and not isinstance(held_out, data.IterableDataset):
         refuse_repeated_rows(held_out, range(len(held_out)))
         for index in range(len(held_out)):
-            yield partial(_dataset_of, held_out, index)
+            yield partial(_dataset_of_copies, held_out, index)
     else:
         yield from examples_of(held_out)
 
 
-def _indices(loader: Any) -> list[Any]:
+def _distinct_indices(loader: Any) -> list[Any]:
     """Returns each example once, also if the loader draws with replacement or drops its last batch."""
     if type(loader.batch_sampler) is not data.BatchSampler:
-        return _distinct(index for batch in loader.batch_sampler for index in batch)
+        return _deduplicate(index for batch in loader.batch_sampler for index in batch)
     sampler = loader.batch_sampler.sampler
     if isinstance(sampler, data.WeightedRandomSampler):
         return [int(index) for index in sampler.weights.nonzero()]
     if isinstance(sampler, data.RandomSampler):
         return list(range(len(sampler.data_source)))
-    return _distinct(sampler)
+    return _deduplicate(sampler)
 
 
-def _distinct(indices: Iterable[Any]) -> list[Any]:
+def _deduplicate(indices: Iterable[Any]) -> list[Any]:
     """Compares indices by their values, since a tensor hashes by identity."""
     return list(dict.fromkeys(index.item() if hasattr(index, "item") else index for index in indices))
 
@@ -78,11 +78,11 @@ class _Repeated(data.Dataset):  # type: ignore[misc]
         return getattr(self._original, name)
 
 
-def _loader_of(loader: Any, item: Any, count: int) -> Any:
+def _loader_of_copies(loader: Any, item: Any, count: int) -> Any:
     return data.DataLoader(_Repeated(loader.dataset, item, count), count, collate_fn=loader.collate_fn)
 
 
-def _dataset_of(dataset: Any, index: int, count: int) -> Any:
+def _dataset_of_copies(dataset: Any, index: int, count: int) -> Any:
     if type(dataset) is data.TensorDataset:
         return data.TensorDataset(*copies_of(dataset.tensors, len(dataset), index, count))
     return _Repeated(dataset, dataset[index], count)

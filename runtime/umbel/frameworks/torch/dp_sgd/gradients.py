@@ -1,4 +1,4 @@
-"""Turns each `backward` into gradients by example, and keeps autograd's own gradient out of ``.grad``.
+"""Turns each `backward` into per-example gradients, and keeps autograd's own gradient out of ``.grad``.
 
 Opacus computes them, layer by layer. Its own hooks are not used: they fail on in-place operations, skip layers in
 evaluation mode, and take whatever is in a tensor's first dimension for the examples.
@@ -24,14 +24,14 @@ from torch import Tensor, nn
 from torch.nn.utils.rnn import PackedSequence
 
 from umbel.frameworks.torch.dp_sgd import refusals
-from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, StandIn
+from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, LoaderProxy
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.sdk.api import Unsupported
 
 SAMPLERS = GradSampleModule.GRAD_SAMPLERS
 # Relative errors of a sum: in float32, and in half precision or a GPU's TF32.
-EXACT = 1e-4
-ROUGH = 5e-2
+FLOAT32_TOLERANCE = 1e-4
+LOW_PRECISION_TOLERANCE = 5e-2
 ROWS_AT_ONCE = 32  # about as many gradients as the `Probe` holds anyway
 
 
@@ -44,58 +44,67 @@ class RowGradients:
 
     def norms(self) -> Tensor:
         """Returns the norm of each row's gradient over all parameters."""
-        parts = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
-        return torch.stack(parts).square().sum(0).sqrt() if parts else torch.zeros(len(self.rows)).double()
+        norms = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
+        return torch.stack(norms).square().sum(0).sqrt() if norms else torch.zeros(len(self.rows)).double()
 
 
 @dataclass
 class BackwardPass:
-    """One call of `backward`. ``layers``: for each call of a layer, a function that returns the gradients of some rows.
-    ``at_outputs``: each row's squared norm of the gradients at the layers' outputs. ``summed``: autograd's own."""
+    """What the hooks have recorded in one call of `backward`.
+
+    Attributes:
+        layers: For each call of a layer, a function that returns the per-example gradients of a slice of the rows.
+        squared_output_norms: For each call of a layer, each row's squared norm of the gradient at its output.
+        batch_gradients: Autograd's own gradient of each parameter, which is not clipped and serves only as a check.
+        accumulates: Whether the call writes to ``.grad``, which `torch.autograd.grad` does not.
+    """
 
     batch: DrawnBatch
     names: dict[Tensor, str]
     layers: list[Callable[[slice], dict[Tensor, Tensor]]] = field(default_factory=list)
-    at_outputs: list[Tensor] = field(default_factory=list)
-    summed: dict[Tensor, Tensor] = field(default_factory=dict)
+    squared_output_norms: list[Tensor] = field(default_factory=list)
+    batch_gradients: dict[Tensor, Tensor] = field(default_factory=dict)
     accumulates: bool = False
-    tolerance: float = EXACT
+    tolerance: float = FLOAT32_TOLERANCE
 
-    def parts(self, size: int | None = None) -> Iterator[RowGradients]:
+    def iter_chunks(self, size: int | None = None) -> Iterator[RowGradients]:
         """Yields the gradients of ``size`` rows at a time. After the last, it raises Unsupported unless they add up to
         autograd's own."""
         sums: dict[Tensor, Tensor] = {}
-        scale = 0.0
-        for some in _slices(self.batch.rows, size or ROWS_AT_ONCE):
-            part = RowGradients(range(self.batch.rows)[some])
-            for parameter, rows in (found for layer in self.layers for found in layer(some).items()):
-                before = part.by_example.get(parameter)
-                part.by_example[parameter] = rows if before is None else before + rows
-            for parameter, rows in part.by_example.items():
-                sums[parameter] = rows.sum(0, dtype=_wide(rows)) + sums.get(parameter, 0)
-            scale += float(part.norms().sum())
-            yield part
-        for parameter, summed in self.summed.items():
-            if parameter not in sums or float((sums[parameter] - summed).norm()) > self.tolerance * scale + 1e-12:
+        norm_sum = 0.0
+        for row_slice in _slices(self.batch.rows, size or ROWS_AT_ONCE):
+            chunk = RowGradients(range(self.batch.rows)[row_slice])
+            for layer_gradients in self.layers:
+                for parameter, rows in layer_gradients(row_slice).items():
+                    # A tied weight, or a layer that is called several times, has several contributions.
+                    earlier = chunk.by_example.get(parameter)
+                    chunk.by_example[parameter] = rows if earlier is None else earlier + rows
+            for parameter, rows in chunk.by_example.items():
+                sums[parameter] = rows.sum(0, dtype=_at_least_float32(rows)) + sums.get(parameter, 0)
+            norm_sum += float(chunk.norms().sum())
+            yield chunk
+        # A difference means that the loss uses a parameter outside its layer, as an L2 penalty does.
+        for parameter, expected in self.batch_gradients.items():
+            if parameter not in sums or float((sums[parameter] - expected).norm()) > self.tolerance * norm_sum + 1e-12:
                 raise refusal(refusals.OUTSIDE_LAYER, self.names[parameter])
 
 
-class ByExample:
+class PerExampleHooks:
     """A set of hooks that compute the gradient of each example.
 
-    While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported.
+    While `attached`, it calls ``on_backward`` at the end of each `backward` through the module. Raises Unsupported.
 
     ``exact``: the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
     """
 
     def __init__(
-        self, module: nn.Module, batches: StandIn, then: Callable[[BackwardPass], None], exact: bool = False
+        self, module: nn.Module, batches: LoaderProxy, on_backward: Callable[[BackwardPass], None], exact: bool = False
     ) -> None:
         _check_layers(module)
-        self._layers = {layer: _named(path, layer) for path, layer in _layers_of(module, "")}
+        self._layers = {layer: _describe_layer(path, layer) for path, layer in _find_trained_layers(module, "")}
         self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
         self._batches = batches
-        self._then = then
+        self._on_backward = on_backward
         self._exact = exact
         self._running: BackwardPass | None = None
         self._recurrent = [layer for layer in module.modules() if isinstance(layer, DPRNNBase)]
@@ -121,15 +130,16 @@ class ByExample:
             for layer in self._recurrent:
                 stack.enter_context(layer.register_forward_pre_hook(before_recurrent))
                 stack.enter_context(layer.register_forward_hook(after_recurrent))
-            for layer in (layer for layer in self._layers if _sampler(layer) is ft_compute_per_sample_gradient):
-                with _computing(self._layers[layer]):
+            # A layer for which Opacus has no formula is differentiated by functorch.
+            for layer in (layer for layer in self._layers if _grad_sampler(layer) is ft_compute_per_sample_gradient):
+                with _refuse_on_failure(self._layers[layer]):
                     prepare_layer(layer)
                 stack.callback(vars(layer).pop, "ft_compute_sample_grad", None)
             for layer in self._layers:
                 stack.enter_context(layer.register_forward_hook(after_forward, prepend=True))
             for parameter in self._names:
-                stack.enter_context(parameter.register_hook(partial(self._withhold, parameter)))
-                stack.enter_context(parameter.register_post_accumulate_grad_hook(self._accumulated))
+                stack.enter_context(parameter.register_hook(partial(self._withhold_gradient, parameter)))
+                stack.enter_context(parameter.register_post_accumulate_grad_hook(self._note_accumulation))
             yield
 
     def _after_forward(self, layer: nn.Module, inputs: tuple[Any, ...], output: Any) -> Any:
@@ -140,10 +150,10 @@ class ByExample:
         if output.requires_grad:
             output = output.clone() if output._is_view() else output  # a view loses its hooks if changed in place
             activations = [part.detach() for part in inputs]
-            output.register_hook(partial(self._at_output, layer, activations, self._batches.current, self._order))
+            output.register_hook(partial(self._record_layer, layer, activations, self._batches.current, self._order))
         return output
 
-    def _at_output(
+    def _record_layer(
         self,
         layer: nn.Module,
         activations: list[Tensor],
@@ -151,66 +161,75 @@ class ByExample:
         order: Tensor | None,
         gradient: Tensor,
     ) -> None:
-        backward = self._backward()
+        """Called by autograd with the ``gradient`` at a layer's output. The rest was saved in the forward pass."""
+        backward = self._current_pass()
         name = self._layers[layer]
         if batch is not backward.batch:
             raise refusal(refusals.OTHER_DATA)
         if order is not None and len(gradient) <= len(order):
-            activations = [_spread(part, order) for part in activations]
-            gradient = _spread(gradient, order)
+            activations = [_unpack_time_step(tensor, order) for tensor in activations]
+            gradient = _unpack_time_step(gradient, order)
+        # Row i has to be example i. Only an EmbeddingBag gets the indices of all examples in one flat tensor.
         inputs_fit = isinstance(layer, nn.EmbeddingBag) or activations[0].shape[:1] == (batch.rows,)
         if not inputs_fit or gradient.shape[:1] != (batch.rows,):
             raise refusal(refusals.ROWS, name)
         if not self._exact and (gradient.element_size() < 4 or gradient.device.type != "cpu"):
-            backward.tolerance = ROUGH
-        backward.at_outputs.append(_row_norms(gradient.detach()).square())
-        build = partial(_by_example, layer, name, activations, gradient.detach())
-        weights = sum(parameter.numel() for parameter in layer.parameters() if parameter.requires_grad)
-        if batch.rows * weights > sum(part.numel() for part in (*activations, gradient)):
-            backward.layers.append(build)
+            backward.tolerance = LOW_PRECISION_TOLERANCE
+        backward.squared_output_norms.append(_row_norms(gradient.detach()).square())
+        compute = partial(_compute_layer_gradients, layer, name, activations, gradient.detach())
+        # Keep whichever is smaller: what the gradients are computed from, as for a wide linear layer, or the gradients
+        # themselves, as for a convolution of large images.
+        num_weights = sum(parameter.numel() for parameter in layer.parameters() if parameter.requires_grad)
+        if batch.rows * num_weights > sum(tensor.numel() for tensor in (*activations, gradient)):
+            backward.layers.append(compute)
             return
-        parts = [build(some) for some in _slices(batch.rows, ROWS_AT_ONCE)]
-        built = {parameter: torch.cat([part[parameter] for part in parts]) for parameter in parts[0]}
-        backward.layers.append(lambda some: {parameter: rows[some] for parameter, rows in built.items()})
+        chunks = [compute(row_slice) for row_slice in _slices(batch.rows, ROWS_AT_ONCE)]
+        computed = {parameter: torch.cat([chunk[parameter] for chunk in chunks]) for parameter in chunks[0]}
+        backward.layers.append(lambda row_slice: {parameter: rows[row_slice] for parameter, rows in computed.items()})
 
-    def _withhold(self, parameter: Tensor, gradient: Tensor) -> Tensor:
+    def _withhold_gradient(self, parameter: Tensor, gradient: Tensor) -> Tensor:
+        """Lets zeros go into ``.grad``, in place of the gradient without clipping and noise."""
+        # Two hooks are those of `attached`.
         if len(parameter._backward_hooks or ()) + len(parameter._post_accumulate_grad_hooks or ()) > 2:
             raise refusal(refusals.HOOK, self._names[parameter])
-        self._backward().summed[parameter] = gradient.detach()
+        self._current_pass().batch_gradients[parameter] = gradient.detach()
         return torch.zeros_like(gradient)
 
-    def _accumulated(self, parameter: Tensor) -> None:
-        self._backward().accumulates = True
+    def _note_accumulation(self, parameter: Tensor) -> None:
+        self._current_pass().accumulates = True
 
-    def _backward(self) -> BackwardPass:
-        """Returns the call that is running, which begins with the first hook."""
+    def _current_pass(self) -> BackwardPass:
+        """Returns the call of `backward` that is running, which begins with the first hook."""
         batch = self._batches.current
         if batch is None or batch.used:
             raise refusal(refusals.OTHER_DATA)
         if self._running is None or self._running.batch is not batch:
             self._running = BackwardPass(batch, self._names)
-            torch.autograd.Variable._execution_engine.queue_callback(self._end)
+            # Autograd runs this after the last hook, before `backward` returns to the script.
+            torch.autograd.Variable._execution_engine.queue_callback(self._finish_pass)
         return self._running
 
     @torch.no_grad()  # type: ignore[untyped-decorator]
-    def _end(self) -> None:
-        backward = self._backward()
+    def _finish_pass(self) -> None:
+        backward = self._current_pass()
         self._running = None
         backward.batch.used = True
         if not backward.accumulates:
             raise refusal(refusals.NOT_BACKWARD)
-        self._then(backward)
+        self._on_backward(backward)
 
 
-def _sampler(layer: nn.Module) -> Any:
-    """Returns the function that computes a layer's gradients by example. Those of Opacus pad only with zeros."""
+def _grad_sampler(layer: nn.Module) -> Any:
+    """Returns the function that computes a layer's per-example gradients. Those of Opacus pad only with zeros."""
     pads_with_zeros = getattr(layer, "padding_mode", "zeros") == "zeros"
     return SAMPLERS[type(layer)] if type(layer) in SAMPLERS and pads_with_zeros else ft_compute_per_sample_gradient
 
 
-def _spread(rows: Tensor, order: Tensor) -> Tensor:
-    """Returns the rows of one time step of a packed sequence at their examples' places, with zeros for the examples
-    that have ended. ``order``: the examples from the longest to the shortest."""
+def _unpack_time_step(rows: Tensor, order: Tensor) -> Tensor:
+    """Returns one time step of a packed sequence in the batch's order, with zeros for the examples that have ended.
+
+    ``order``: the examples from the longest to the shortest. With [2, 0, 1], the rows [a, b] become [b, 0, a].
+    """
     return rows.new_zeros(len(order), *rows.shape[1:]).index_copy_(0, order[: len(rows)].to(rows.device), rows)
 
 
@@ -218,36 +237,37 @@ def _slices(rows: int, size: int) -> list[slice]:
     return [slice(start, start + size) for start in range(0, rows, size)]
 
 
-def _by_example(
-    layer: nn.Module, name: str, activations: list[Tensor], gradient: Tensor, some: slice
+def _compute_layer_gradients(
+    layer: nn.Module, name: str, activations: list[Tensor], gradient: Tensor, rows: slice
 ) -> dict[Tensor, Tensor]:
-    """Returns the gradients of ``some`` rows for one call of a layer. Raises Unsupported."""
-    kind = next(p.dtype for p in layer.parameters() if p.requires_grad)
-    with _computing(name), torch.autocast(gradient.device.type, enabled=False):
+    """Returns the per-example gradients of these ``rows`` for one call of a layer. Raises Unsupported."""
+    dtype = next(p.dtype for p in layer.parameters() if p.requires_grad)
+    with _refuse_on_failure(name), torch.autocast(gradient.device.type, enabled=False):
         if isinstance(layer, nn.EmbeddingBag):
+            # The last bag reaches to the end of the indices, so those of later rows are cut off.
             indices, offsets = activations
-            inputs = [indices[: offsets[some.stop]] if some.stop < len(offsets) else indices, offsets[some]]
+            inputs = [indices[: offsets[rows.stop]] if rows.stop < len(offsets) else indices, offsets[rows]]
         else:
-            inputs = [part[some] if part.shape[:1] == gradient.shape[:1] else part for part in activations]
-        inputs = [part.to(kind) if part.is_floating_point() else part for part in inputs]
-        found = _sampler(layer)(layer, inputs, gradient[some].to(kind))
+            inputs = [tensor[rows] if tensor.shape[:1] == gradient.shape[:1] else tensor for tensor in activations]
+        inputs = [tensor.to(dtype) if tensor.is_floating_point() else tensor for tensor in inputs]
+        gradients = _grad_sampler(layer)(layer, inputs, gradient[rows].to(dtype))
     if isinstance(layer, nn.Embedding) and layer.padding_idx is not None:
-        found[layer.weight][:, layer.padding_idx] = 0  # which Opacus would train
-    return {parameter: rows.detach() for parameter, rows in found.items() if parameter.requires_grad}
+        gradients[layer.weight][:, layer.padding_idx] = 0  # which Opacus would train
+    return {parameter: values.detach() for parameter, values in gradients.items() if parameter.requires_grad}
 
 
 def _row_norms(rows: Tensor) -> Tensor:
     flat = rows.reshape(len(rows), -1)
-    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=_wide(flat))
+    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=_at_least_float32(flat))
     return norms
 
 
-def _wide(tensor: Tensor) -> torch.dtype:
+def _at_least_float32(tensor: Tensor) -> torch.dtype:
     return torch.promote_types(tensor.dtype, torch.float32)
 
 
 @contextlib.contextmanager
-def _computing(layer: str) -> Iterator[None]:
+def _refuse_on_failure(layer: str) -> Iterator[None]:
     try:
         yield
     except (Unsupported, torch.cuda.OutOfMemoryError):
@@ -256,14 +276,14 @@ def _computing(layer: str) -> Iterator[None]:
         raise refusal(refusals.NO_GRADIENTS, layer) from error
 
 
-def _layers_of(module: nn.Module, path: str) -> Iterator[tuple[str, nn.Module]]:
-    """Yields the layers with trained parameters. One that Opacus does not know is differentiated with all in it."""
+def _find_trained_layers(module: nn.Module, path: str) -> Iterator[tuple[str, nn.Module]]:
+    """Yields the layers with trained parameters. One that Opacus does not know counts as one with its children."""
     if any(p.requires_grad for p in module.parameters(recurse=False)) and not isinstance(module, DPRNNBase):
         yield path, module
         if type(module) not in SAMPLERS:
             return
     for name, child in module.named_children():
-        yield from _layers_of(child, f"{path}.{name}".lstrip("."))
+        yield from _find_trained_layers(child, f"{path}.{name}".lstrip("."))
 
 
 def _check_layers(module: nn.Module) -> None:
@@ -271,13 +291,14 @@ def _check_layers(module: nn.Module) -> None:
         if not any(p.requires_grad for p in layer.parameters(recurse=False)):
             continue
         validator = ModuleValidator.VALIDATORS.get(type(layer))
-        if validator and not isinstance(layer, nn.modules.batchnorm._BatchNorm) and validator(layer):  # see `Guard`
-            raise refusal(refusals.LAYER, _named(path, layer))
+        # Opacus refuses every BatchNorm. `ModuleGuard` refuses only one that uses the batch's statistics.
+        if validator and not isinstance(layer, nn.modules.batchnorm._BatchNorm) and validator(layer):
+            raise refusal(refusals.LAYER, _describe_layer(path, layer))
         if isinstance(layer, nn.Embedding | nn.EmbeddingBag) and layer.sparse:
-            raise refusal(refusals.SPARSE, _named(path, layer))
+            raise refusal(refusals.SPARSE, _describe_layer(path, layer))
         if any(p.is_complex() for p in layer.parameters(recurse=False)):
-            raise refusal(refusals.NO_GRADIENTS, _named(path, layer))
+            raise refusal(refusals.NO_GRADIENTS, _describe_layer(path, layer))
 
 
-def _named(path: str, layer: nn.Module) -> str:
+def _describe_layer(path: str, layer: nn.Module) -> str:
     return f"the {type(layer).__name__} {path!r}" if path else f"the {type(layer).__name__}"

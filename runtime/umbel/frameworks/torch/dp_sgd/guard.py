@@ -18,7 +18,7 @@ from umbel.frameworks.torch.dp_sgd.refusals import refusal
 
 
 class ModuleGuard:
-    """A check that the script does not change the module's trained parameters and buffers.
+    """A check that only an optimizer's step changes the module's trained parameters, and nothing its buffers.
 
     It keeps a copy of them, since a change through ``.data`` leaves no other trace. ``sent``: parameters that are
     checked even if they are frozen now, because they leave the silo.
@@ -26,9 +26,9 @@ class ModuleGuard:
 
     def __init__(self, module: nn.Module, sent: Set[Tensor] = frozenset()) -> None:
         self._module = module
-        self._own = set(module.parameters())
+        self._parameters = set(module.parameters())
         trained = [(name, p) for name, p in module.named_parameters() if p.requires_grad or p in sent]
-        self._kept = {name: tensor.detach().clone() for name, tensor in (*trained, *module.named_buffers())}
+        self._expected = {name: tensor.detach().clone() for name, tensor in (*trained, *module.named_buffers())}
         self._names = {parameter: name for name, parameter in trained}
         self._frozen = {p: name for name, p in module.named_parameters() if not p.requires_grad}
 
@@ -38,7 +38,7 @@ class ModuleGuard:
             register_optimizer_step_pre_hook(self._before_step),
             register_optimizer_step_post_hook(self._after_step),
             patch.object(ReduceLROnPlateau, "step", _refuse_plateau),
-            patch.object(torch.amp.GradScaler, "scale", _unscaled),
+            patch.object(torch.amp.GradScaler, "scale", _refuse_loss_scaling),
             contextlib.ExitStack() as hooks,
         ):
             for path, layer in self._module.named_modules():
@@ -49,17 +49,17 @@ class ModuleGuard:
     def check(self) -> None:
         """Raises Unsupported if anything but an optimizer has changed the module."""
         self._check_frozen(p for p in self._frozen if p.requires_grad)
-        now = dict((*self._module.named_parameters(), *self._module.named_buffers()))
-        for name, kept in self._kept.items():
-            if name not in now or not _same(now[name].detach(), kept):
+        current = dict((*self._module.named_parameters(), *self._module.named_buffers()))
+        for name, expected in self._expected.items():
+            if name not in current or not _are_equal(current[name].detach(), expected):
                 raise refusal(refusals.CHANGED, repr(name))
 
     def _before_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if isinstance(optimizer, torch.optim.LBFGS):
             raise refusal(refusals.LINE_SEARCH)
-        if any(p.grad is not None and p not in self._own for p in _held(optimizer)):
+        if any(p.grad is not None and p not in self._parameters for p in _parameters_of(optimizer)):
             raise refusal(refusals.FOREIGN)
-        self._check_frozen(p for p in _held(optimizer) if p.grad is not None)
+        self._check_frozen(p for p in _parameters_of(optimizer) if p.grad is not None)
         self.check()
 
     def _check_frozen(self, trained: Iterator[Tensor]) -> None:
@@ -68,17 +68,19 @@ class ModuleGuard:
                 raise refusal(refusals.THAWED, repr(self._frozen[parameter]))
 
     def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
-        self._kept |= {self._names[p]: p.detach().clone() for p in _held(optimizer) if p in self._names}
+        self._expected |= {self._names[p]: p.detach().clone() for p in _parameters_of(optimizer) if p in self._names}
 
 
-def _held(optimizer: torch.optim.Optimizer) -> list[Tensor]:
+def _parameters_of(optimizer: torch.optim.Optimizer) -> list[Tensor]:
     return [parameter for group in optimizer.param_groups for parameter in group["params"]]
 
 
-def _same(now: Tensor, kept: Tensor) -> bool:
-    kept = kept.to(now.device, now.dtype)
-    close = torch.equal(now, kept) or (now.shape == kept.shape and torch.allclose(now, kept, 0, 0, equal_nan=True))
-    return bool(close)
+def _are_equal(current: Tensor, expected: Tensor) -> bool:
+    expected = expected.to(current.device, current.dtype)
+    if torch.equal(current, expected):
+        return True
+    # The slower comparison takes NaN as equal to NaN.
+    return bool(current.shape == expected.shape and torch.allclose(current, expected, rtol=0, atol=0, equal_nan=True))
 
 
 def _refuse_batch_statistics(path: str, layer: nn.Module, _: Any) -> None:
@@ -91,7 +93,7 @@ def _refuse_plateau(*_: Any, **__: Any) -> None:
     raise refusal(refusals.PLATEAU)
 
 
-def _unscaled(scaler: Any, loss: Any) -> Any:
+def _refuse_loss_scaling(scaler: Any, loss: Any) -> Any:
     if scaler.is_enabled():
         raise refusal(refusals.SCALER)
     return loss

@@ -13,9 +13,9 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 
-HALVES = (torch.float16, torch.bfloat16)
+HALF_DTYPES = (torch.float16, torch.bfloat16)
 MEAN = 1  # torch's number for this reduction
-PRODUCTS = ("mm", "mv", "convolution", "convolution_backward", "rnn", "rnn_layer")  # endings of operators' names
+TF32_OPERATORS = ("mm", "mv", "convolution", "convolution_backward", "rnn", "rnn_layer")  # endings of their names
 
 
 class RepeatableMode(TorchDispatchMode):  # type: ignore[misc]
@@ -33,44 +33,48 @@ class RepeatableMode(TorchDispatchMode):  # type: ignore[misc]
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         name = func.overloadpacket.__name__
         kwargs = kwargs or {}
+        # A view or an operator that works in place needs the tensor itself, and not a copy in float32.
         if not (func.is_view or func._schema.is_mutable):
-            args = _widened(args)
-            kwargs = {key: _widened(value) for key, value in kwargs.items()}
+            args = _upcast(args)
+            kwargs = {key: _upcast(value) for key, value in kwargs.items()}
         if name.startswith("nll_loss") or torch.Tag.nondeterministic_seeded in func.tags:
-            given = dict(zip((argument.name for argument in func._schema.arguments), args, strict=False)) | kwargs
-            self._check(name, given)
+            arguments = dict(zip((argument.name for argument in func._schema.arguments), args, strict=False)) | kwargs
+            self._check(name, arguments)
             if not name.startswith(("nll_loss", "randperm")):
-                return _without_randomness(func, name, given, lambda: func(*args, **kwargs))
-        with _without_tf32() if name.endswith(PRODUCTS) else contextlib.nullcontext():
+                return _call_without_randomness(func, name, arguments, lambda: func(*args, **kwargs))
+        with _without_tf32() if name.endswith(TF32_OPERATORS) else contextlib.nullcontext():
             return func(*args, **kwargs)
 
-    def _check(self, name: str, given: dict[str, Any]) -> None:
-        if name.startswith("nll_loss") and given["reduction"] == MEAN:
-            if given["weight"] is not None or given["ignore_index"] >= 0 or (given["target"] < 0).any():
+    def _check(self, name: str, arguments: dict[str, Any]) -> None:
+        if name.startswith("nll_loss") and arguments["reduction"] == MEAN:
+            # This mean divides by the total weight of the targets that are not ignored, which depends on all labels.
+            if arguments["weight"] is not None or arguments["ignore_index"] >= 0 or (arguments["target"] < 0).any():
                 raise refusal(refusals.UNEVEN_MEAN)
-        elif name == "randperm" and given["n"] == self._rows:
+        elif name == "randperm" and arguments["n"] == self._rows:
             raise refusal(refusals.MIXUP)
 
 
-def _without_randomness(func: Any, name: str, given: dict[str, Any], call: Any) -> Any:
-    fused = {"dropout_p", "dropout"} & {argument.name for argument in func._schema.arguments} or (
-        {"p"} if name == "native_dropout" else set()
-    )
-    if fused:
-        return func(**given | dict.fromkeys(fused, 0.0))
+def _call_without_randomness(func: Any, name: str, arguments: dict[str, Any], call: Any) -> Any:
+    # An operator with built-in dropout, such as fused attention, runs with a probability of 0.
+    dropout_arguments = {"dropout_p", "dropout"} & {argument.name for argument in func._schema.arguments}
+    if not dropout_arguments and name == "native_dropout":
+        dropout_arguments = {"p"}
+    if dropout_arguments:
+        return func(**arguments | dict.fromkeys(dropout_arguments, 0.0))
+    # Any other returns random numbers, which are all replaced by one value. The first integer is surely in range.
     drawn = call()
     if isinstance(drawn, Tensor) and drawn.numel():
         drawn.fill_(0.5 if drawn.is_floating_point() else drawn.flatten()[0].item())
     return drawn
 
 
-def _widened(value: Any) -> Any:
+def _upcast(value: Any) -> Any:
     """Returns an operator's argument with float32 in place of half precision."""
     if isinstance(value, Tensor):
-        return value.float() if value.dtype in HALVES else value
+        return value.float() if value.dtype in HALF_DTYPES else value
     if isinstance(value, torch.dtype):
-        return torch.float32 if value in HALVES else value
-    return [_widened(part) for part in value] if isinstance(value, list | tuple) else value
+        return torch.float32 if value in HALF_DTYPES else value
+    return [_upcast(part) for part in value] if isinstance(value, list | tuple) else value
 
 
 @contextlib.contextmanager
@@ -79,16 +83,16 @@ def _without_tf32() -> Iterator[None]:
     the script may turn them on at any time."""
     backends = torch.backends
     if hasattr(backends, "fp32_precision"):  # since torch 2.9
-        kinds = [getattr(backends.mkldnn, kind) for kind in ("matmul", "conv", "rnn")]
-        kinds += [backends.cuda.matmul, *(getattr(backends.cudnn, kind) for kind in ("conv", "rnn"))]
+        switches = [getattr(backends.mkldnn, kind) for kind in ("matmul", "conv", "rnn")]
+        switches += [backends.cuda.matmul, *(getattr(backends.cudnn, kind) for kind in ("conv", "rnn"))]
         setting = "fp32_precision"
         exact = "ieee"
     else:
-        kinds = [backends.cuda.matmul, backends.cudnn]
+        switches = [backends.cuda.matmul, backends.cudnn]
         setting = "allow_tf32"
         exact = False  # type: ignore[assignment]
     with contextlib.ExitStack() as stack:
-        for kind in kinds:
-            stack.callback(setattr, kind, setting, getattr(kind, setting))
-            setattr(kind, setting, exact)
+        for switch in switches:
+            stack.callback(setattr, switch, setting, getattr(switch, setting))
+            setattr(switch, setting, exact)
         yield

@@ -11,7 +11,7 @@ from torch.utils import data
 
 from umbel.frameworks.torch.dp_sgd import refusals
 
-MOST_ROWS = 1 << 40  # of one dataset
+MAX_ROWS = 1 << 40  # of one dataset
 
 
 def refuse_repeated_rows(dataset: Any, indices: Sequence[Any]) -> None:
@@ -19,19 +19,22 @@ def refuse_repeated_rows(dataset: Any, indices: Sequence[Any]) -> None:
     if not isinstance(dataset, data.Subset | data.ConcatDataset):
         return
     try:
-        rows = _rows(dataset, {})[np.asarray(indices)]
+        row_ids = _row_ids(dataset, {})[np.asarray(indices)]
     except (TypeError, ValueError, IndexError):  # the keys of a dataset need not be positions
         return
-    most = np.unique(rows, return_counts=True)[1].max(initial=0)
-    if most > 1:
-        raise refusals.refusal(refusals.REPEATED_ROWS, most)
+    max_copies = np.unique(row_ids, return_counts=True)[1].max(initial=0)
+    if max_copies > 1:
+        raise refusals.refusal(refusals.REPEATED_ROWS, max_copies)
 
 
-def _rows(dataset: Any, sources: dict[int, int]) -> NDArray[np.int64]:
-    """Returns a number for each item, which is the same for the same row. ``sources``: numbers the datasets, by id."""
-    reads = type(dataset).__getitem__
-    if reads is data.Subset.__getitem__:
-        return _rows(dataset.dataset, sources).take([int(index) for index in dataset.indices])
-    if reads is data.ConcatDataset.__getitem__:
-        return np.concatenate([_rows(part, sources) for part in dataset.datasets])
-    return np.arange(len(dataset), dtype=np.int64) + MOST_ROWS * sources.setdefault(id(dataset), len(sources))
+def _row_ids(dataset: Any, source_numbers: dict[int, int]) -> NDArray[np.int64]:
+    """Returns an id for each item: row r of the k-th underlying dataset has k · MAX_ROWS + r. ``source_numbers``
+    collects each k, by the `id` of its dataset."""
+    # A subclass with a `__getitem__` of its own may return anything, so it counts as an underlying dataset.
+    getitem = type(dataset).__getitem__
+    if getitem is data.Subset.__getitem__:
+        return _row_ids(dataset.dataset, source_numbers).take([int(index) for index in dataset.indices])
+    if getitem is data.ConcatDataset.__getitem__:
+        return np.concatenate([_row_ids(part, source_numbers) for part in dataset.datasets])
+    source_number = source_numbers.setdefault(id(dataset), len(source_numbers))
+    return np.arange(len(dataset), dtype=np.int64) + MAX_ROWS * source_number

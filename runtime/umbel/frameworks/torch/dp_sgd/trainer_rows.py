@@ -1,7 +1,7 @@
 """Lets a `Trainer` of Hugging Face evaluate one held-out example at a time.
 
-The rows are those of the trainer's own held-out data, which it may have tokenized. So `by_example` takes apart the
-numbers of the rows, and the trainer gets the rows with these numbers.
+The rows are those of the trainer's own held-out data, which it may have tokenized. So `by_example` splits an array
+of row indices, and the trainer gets the rows at these indices.
 """
 
 from __future__ import annotations
@@ -27,23 +27,26 @@ NO_ROWS = (
 def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, float]:
     """Returns what `by_example` returns. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
     rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
-    packs = getattr(trainer.args, "eval_packing", None)
-    if getattr(trainer.args, "packing", False) if packs is None else packs:
+    # TRL's packing joins several examples in one row.
+    is_packed = getattr(trainer.args, "eval_packing", None)
+    if is_packed is None:
+        is_packed = getattr(trainer.args, "packing", False)
+    if is_packed:
         raise refusal(NO_ROWS, "packed rows")
     count = None if isinstance(rows, Mapping | data.IterableDataset) else length_of(rows)
     if count is None:
         raise refusal(NO_ROWS, f"a {type(rows).__name__}")
     arguments = trainer.args
     handler = trainer.callback_handler
-    before = trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks
+    saved = trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks
     handler.callbacks = []  # they would print each example's result, or send it to a tracker
     arguments.dataloader_persistent_workers = False  # the trainer would use the first example's loader for all
     try:
         return by_example(partial(_evaluate, trainer, rows), np.arange(count), wanted)
     finally:
-        trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks = before
+        trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks = saved
 
 
-def _evaluate(trainer: Any, rows: Any, numbers: Any) -> Any:
-    trainer.eval_dataset = data.Subset(rows, [int(number) for number in numbers])
+def _evaluate(trainer: Any, rows: Any, indices: Any) -> Any:
+    trainer.eval_dataset = data.Subset(rows, [int(index) for index in indices])
     return trainer.evaluate()

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import PoissonBatches
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
-from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, ByExample
+from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, PerExampleHooks
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
@@ -39,26 +39,26 @@ class RoundNoise:
         self,
         ctx: Context,
         terms: DpSgd,
-        draws: RandomSource,
+        random_source: RandomSource,
         batches: PoissonBatches | UnitBatches,
         length: tuple[float, int | None],
     ) -> None:
         self._terms = terms
-        self._draws = draws
+        self._random_source = random_source
         self._batches = batches
         self._progress = ctx._progress
         self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
-        self._noise = needed_noise(batches.rate, max(1, self._planned), terms)
+        self._multiplier = calibrate_noise(batches.rate, max(1, self._planned), terms)
         self._done = 0
 
     def __str__(self) -> str:
         return (
             f"DP-SGD: sampling rate {self._batches.rate:.3g} (batches of about {self._batches.expected_size}), "
-            f"{self._planned} step{'s' if self._planned != 1 else ''} a round, noise multiplier {self._noise:.3g}, "
-            f"clip {self._terms.clip:g}"
+            f"{self._planned} step{'s' if self._planned != 1 else ''} a round, "
+            f"noise multiplier {self._multiplier:.3g}, clip {self._terms.clip:g}"
         )
 
-    def for_step(self, parameters: list[Tensor]) -> list[Tensor]:
+    def draw_for_step(self, parameters: list[Tensor]) -> list[Tensor]:
         """Returns the noise of the next step for each parameter, in at least float32. Raises Unsupported.
 
         Every trained parameter gets noise, since the data may decide which ones a batch uses.
@@ -66,17 +66,19 @@ class RoundNoise:
         if self._done == self._planned:
             raise refusal(refusals.MORE_STEPS, self._planned)
         self._done += 1
-        return [self._like(parameter) for parameter in parameters]
+        return [self._draw_like(parameter) for parameter in parameters]
 
-    def _like(self, parameter: Tensor) -> Tensor:
-        noise = torch.from_numpy(self._draws.normal(parameter.numel())).mul_(self._noise * self._terms.clip)
+    def _draw_like(self, parameter: Tensor) -> Tensor:
+        standard_deviation = self._multiplier * self._terms.clip
+        noise = torch.from_numpy(self._random_source.normal(parameter.numel())).mul_(standard_deviation)
         return noise.to(torch.promote_types(parameter.dtype, torch.float32)).to(parameter.device).view(parameter.shape)
 
-    def vouch(self) -> None:
-        """Allows the round's result to be sent. Raises Unsupported."""
+    def confirm_applied(self) -> None:
+        """Records the noise multiplier, without which the silo refuses to send the update. Raises Unsupported."""
+        # Only the deadline may end the round early. A stop that depends on the data would reveal something about it.
         if self._done != self._planned and not self._progress.stopped:
             raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
-        self._terms.noise_multiplier = self._noise
+        self._terms.noise_multiplier = self._multiplier
 
 
 class PrivateTraining:
@@ -88,9 +90,9 @@ class PrivateTraining:
     ) -> None:
         self._clip = terms.clip
         self._is_mean = is_mean
-        draws = RandomSource.of(ctx, terms.secret)
-        self.batches = PoissonBatches(loader, draws)
-        self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
+        random_source = RandomSource.of(ctx, terms.secret)
+        self.batches = PoissonBatches(loader, random_source)
+        self._noise = RoundNoise(ctx, terms, random_source, self.batches, length)
         self._parameters: list[Tensor] = []
         self._counts = GradientCounts()
         self._round = ctx.round
@@ -104,48 +106,52 @@ class PrivateTraining:
         """Makes one call of `train` private. Raises Unsupported."""
         guard = ModuleGuard(module)
         self._parameters = [parameter for parameter in module.parameters() if parameter.requires_grad]
-        with ByExample(module, self.batches, self._add_gradient).attached(), guard.attached():
+        with PerExampleHooks(module, self.batches, self._add_gradient).attached(), guard.attached():
             yield
         guard.check()
 
     def finish(self) -> None:
-        """Vouches for the round. Raises Unsupported."""
+        """Allows the round's update to be sent. Raises Unsupported."""
         self._progress.remarks += self._counts.report(self._round)
-        self._noise.vouch()
+        self._noise.confirm_applied()
 
     def _add_gradient(self, backward: BackwardPass) -> None:
+        """Adds the sum of the clipped per-example gradients and the noise to ``.grad``, at the end of `backward`."""
         trained = [parameter for parameter in self._parameters if parameter.requires_grad]
-        totals = [torch.zeros_like(it, dtype=torch.promote_types(it.dtype, torch.float32)) for it in trained]
+        totals = [torch.zeros_like(p, dtype=torch.promote_types(p.dtype, torch.float32)) for p in trained]
+        # A mean has divided each gradient by the batch size, and the clip applies to the undivided one.
         undo_mean = backward.batch.rows if self._is_mean else 1
-        for part in backward.parts():
-            norms = part.norms() * undo_mean
-            drawn = torch.tensor(part.rows) < backward.batch.examples
-            self._counts.count(norms[drawn])
-            counted = torch.isfinite(norms) & drawn
-            factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
+        for chunk in backward.iter_chunks():
+            norms = chunk.norms() * undo_mean
+            is_sampled = torch.tensor(chunk.rows) < backward.batch.examples  # the other rows are padding
+            self._counts.count(norms[is_sampled])
+            counted = torch.isfinite(norms) & is_sampled
+            scales = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
             for parameter, total in zip(trained, totals, strict=True):
-                gradients = part.by_example.get(parameter)
+                gradients = chunk.by_example.get(parameter)
                 if gradients is not None:
                     gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
-                    total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
-        # Only now is the step counted, since `parts` may have refused it.
-        for parameter, total, noise in zip(trained, totals, self._noise.for_step(trained), strict=True):
+                    total += torch.tensordot(scales.to(total), gradients.to(total.dtype), dims=1)
+        # Only now is the step counted, since `iter_chunks` may have refused it.
+        for parameter, total, noise in zip(trained, totals, self._noise.draw_for_step(trained), strict=True):
             total += noise
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
+            # Dividing by the actual size would reveal how many examples were sampled.
             parameter.grad += total / self.batches.expected_size if self._is_mean else total
 
 
-def needed_noise(rate: float, steps: int, terms: DpSgd) -> float:
+def calibrate_noise(rate: float, steps: int, terms: DpSgd) -> float:
     """Returns the least noise multiplier that keeps the job's own budget, and what a ledger was debited for it."""
-    own, *others = terms.limits
-    for_job = terms.tight(rate, steps) if terms.tight else least_noise(rate, steps, own)
-    return max([for_job, *(least_noise(rate, steps, limit) for limit in others)])
+    job_limit, *ledger_limits = terms.limits
+    for_job = terms.tight(rate, steps) if terms.tight else min_noise_multiplier(rate, steps, job_limit)
+    return max([for_job, *(min_noise_multiplier(rate, steps, limit) for limit in ledger_limits)])
 
 
 @lru_cache(maxsize=1024)
-def least_noise(rate: float, steps: int, limit: Allowance) -> float:
+def min_noise_multiplier(rate: float, steps: int, limit: Allowance) -> float:
     """Returns the least noise multiplier with which ``steps`` on Poisson batches cost no more than ``limit``."""
+    # A bisection on the RDP of the subsampled Gaussian mechanism, which falls as the noise grows.
     enough = limit.part(1 / steps).noise_multiplier  # even if every batch has all examples
     too_little = 0.0
     while limit.order <= HIGHEST_ORDER and not math.isclose(too_little, enough, rel_tol=PRECISION):

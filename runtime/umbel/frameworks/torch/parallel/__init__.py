@@ -4,7 +4,7 @@ Only rank 0 has the job's model, the silo's state and the algorithm's client-sid
 it tells the other ranks what to call, and sends them their part of the weights, one tensor at a time.
 
 led_client  what the client's process needs to know of such a client; it does not import torch
-group       the process group, and the messages and tensors that pass through it
+group       the process group, and its collective operations
 building    makes the module at each rank, and wraps or shards it
 module      moves the model's values into and out of that module
 client      makes each call at all ranks, and checks that they agree

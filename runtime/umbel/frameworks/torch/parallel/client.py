@@ -19,7 +19,7 @@ from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 from umbel.frameworks.common.examples import Loader, sampler_of_ranks
 from umbel.frameworks.inferred.torch import optimizer_state
 from umbel.frameworks.torch.adapter import TorchClient
-from umbel.frameworks.torch.empty_module import without_weights
+from umbel.frameworks.torch.empty_module import build_without_weights
 from umbel.frameworks.torch.parallel.led_client import LedClient
 from umbel.frameworks.torch.tensors import as_tensor
 from umbel.sdk.api import Evaluation, Unsupported, Update
@@ -38,7 +38,7 @@ if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
 
 Parallel: TypeAlias = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
 
-KEPT = (
+KEPT_OPTIMIZER = (
     "with `parallel`, Umbel cannot store an optimizer from round to round; make a new one in `train`, which goes on "
     "with the last one's state under the strategy DiLoCo"
 )
@@ -46,7 +46,7 @@ NOT_SPLIT = (
     "Umbel cannot tell how the ranks share the training data; give the loader DistributedSampler(dataset, "
     "ctx.world_size, ctx.rank), or split it yourself and declare the count of all ranks by federate(…, num_examples=…)"
 )
-WHOLE = "give every rank all held-out examples, without a DistributedSampler"
+HELD_OUT_REMEDY = "give every rank all held-out examples, without a DistributedSampler"
 
 
 class ParallelClient(TorchClient, LedClient):
@@ -56,7 +56,7 @@ class ParallelClient(TorchClient, LedClient):
     _group: RankGroup | None = None
     _used_optimizers: WeakSet[Optimizer] | None = None  # in earlier trainings; None until the ranks are prepared
 
-    def across_ranks(self, parallel: Parallel) -> Self:
+    def declare_parallel(self, parallel: Parallel) -> Self:
         """Takes the argument of `federate`. Raises TypeError."""
         if not callable(parallel) and parallel not in ("ddp", "fsdp"):
             raise TypeError(f'parallel is {parallel!r}; it must be "ddp", "fsdp", or a function of (module, ctx)')
@@ -66,7 +66,7 @@ class ParallelClient(TorchClient, LedClient):
     def num_examples(self, ctx: Context) -> int:
         if ctx.world_size == 1:
             return super().num_examples(ctx)
-        with self._together("num_examples", {}, ctx):
+        with self._on_all_ranks("num_examples", {}, ctx):
             return super().num_examples(ctx)
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -76,69 +76,75 @@ class ParallelClient(TorchClient, LedClient):
             raise Unsupported(
                 f"{ctx.strategy} reads the whole model after each step; use one rank, or another strategy"
             )
-        with self._together("fit", parameters, ctx) as group, self._kept_optimizers() as kept:
+        with self._on_all_ranks("fit", parameters, ctx) as group, self._detect_reused_optimizers() as reused:
             update = super().fit(parameters, ctx)
-            found = group.from_each(_numbers(update.metrics, pooled=False))
-        if kept and not ctx.rank:
-            raise Unsupported(KEPT)
-        return replace(update, metrics={name: fmean(one[name] for one in found if name in one) for name in found[0]})
+            metrics_by_rank = group.all_gather(_numeric_metrics(update.metrics, pooled=False))
+        if reused and ctx.rank == 0:
+            raise Unsupported(KEPT_OPTIMIZER)
+        means = {}
+        for name in metrics_by_rank[0]:
+            means[name] = fmean(metrics[name] for metrics in metrics_by_rank if name in metrics)
+        return replace(update, metrics=means)
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         if ctx.world_size == 1:
             return super().evaluate(parameters, ctx)
-        with self._together("evaluate", parameters, ctx) as group:
+        with self._on_all_ranks("evaluate", parameters, ctx) as group:
+            # An exception in this block would restart all ranks, so a lack of examples is raised only after it.
             has_examples = self._held_out_count(self._examples.test(self._same_context(ctx)))
             result = super().evaluate(parameters, ctx) if has_examples else Evaluation(0, {})
-            first, *others = group.from_each(_numbers(result.metrics, pooled=True))
-        if ctx.rank:
+            first, *others = group.all_gather(_numeric_metrics(result.metrics, pooled=True))
+        if ctx.rank != 0:
             return result
+        # Only rank 0's result is sent, which is right only if every rank has evaluated all examples.
         for name, value in first.items():
             if not np.allclose([other.get(name, value) for other in others], value, rtol=1e-3, equal_nan=True):
-                raise Unsupported(f"`evaluate` returned a different {name!r} at each rank; {WHOLE}")
-        return result if has_examples else super().evaluate(parameters, ctx)  # which says that there are none
+                raise Unsupported(f"`evaluate` returned a different {name!r} at each rank; {HELD_OUT_REMEDY}")
+        return result if has_examples else super().evaluate(parameters, ctx)  # which raises that there are none
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
         if ctx.world_size == 1:
             return super().training_loss(parameters, ctx)
-        with self._together("training_loss", parameters, ctx) as group:
-            return fmean(group.from_each(super().training_loss(parameters, ctx)))
+        with self._on_all_ranks("training_loss", parameters, ctx) as group:
+            return fmean(group.all_gather(super().training_loss(parameters, ctx)))
 
     # ---- one call at all ranks
 
     def follow(self, ctx: Context) -> None:
-        while (call := self._connected(ctx).message()) is not None:
+        while (call := self._connect(ctx).broadcast(source=0)) is not None:
             state = {name: as_array(tensor) for name, tensor in call["state"].items()}
-            own = {"state": state, "_progress": Progress(), "_terms": GradientTerms(*call["terms"])}
+            call_state = {"state": state, "_progress": Progress(), "_terms": GradientTerms(*call["terms"])}
             arguments = () if call["method"] == "num_examples" else (call["parameters"],)
-            getattr(self, call["method"])(*arguments, changed(ctx, call["context"] | own))
+            getattr(self, call["method"])(*arguments, changed(ctx, call["context"] | call_state))
 
     def release(self, ctx: Context) -> None:
-        self._connected(ctx).message(None)
+        self._connect(ctx).broadcast(None, source=0)
 
-    def _connected(self, ctx: Context) -> RankGroup:
+    def _connect(self, ctx: Context) -> RankGroup:
         from umbel.frameworks.torch.parallel.group import RankGroup
 
         self._group = self._group or RankGroup(ctx)
         return self._group
 
     @contextlib.contextmanager
-    def _together(self, method: str, parameters: Mapping[str, Any], ctx: Context) -> Iterator[RankGroup]:
-        """All ranks run the block. Whenever it asks whether to stop, all get the answer of rank 0."""
+    def _on_all_ranks(self, method: str, parameters: Mapping[str, Any], ctx: Context) -> Iterator[RankGroup]:
+        """Makes all ranks run the block. Rank 0 broadcasts the call, and the others arrive here through `follow`."""
         if self.out_of_step:
             raise Unsupported("an earlier call has failed, so the ranks have to be started again")
-        self.out_of_step = True
-        group = self._connected(ctx)
+        self.out_of_step = True  # stays so if the block raises
+        group = self._connect(ctx)
         progress = ctx._progress
         ask = ctx._progress.ask
-        if not ctx.rank:
-            group.message(_call(method, parameters, ctx))
-        if self._used_optimizers is None:
+        if ctx.rank == 0:
+            group.broadcast(_describe_call(method, parameters, ctx), source=0)
+        if self._used_optimizers is None:  # the first call
             seed_globals(ctx.seed, 0, ctx.silo)
             self._check_examples(self._same_context(ctx), group)
             self._distribute(self._same_context(ctx), group)
             self._used_optimizers = WeakSet()
         seed_globals(ctx.seed, ctx.round, ctx.silo)
-        progress.ask = lambda: bool(group.number((ask or progress.stop.is_set)()))
+        # Rank 0 decides when to stop. A rank that made one more step would wait for the others' gradients for ever.
+        progress.ask = lambda: bool(group.broadcast_int((ask or progress.stop.is_set)(), source=0))
         try:
             yield group
         finally:
@@ -146,20 +152,21 @@ class ParallelClient(TorchClient, LedClient):
         self.out_of_step = False
 
     @contextlib.contextmanager
-    def _kept_optimizers(self) -> Iterator[set[Optimizer]]:
+    def _detect_reused_optimizers(self) -> Iterator[set[Optimizer]]:
         """Collects the optimizers that bring a state or a schedule from an earlier training."""
-        assert self._used_optimizers is not None, "set by _together"
+        assert self._used_optimizers is not None, "set by _on_all_ranks"
         used = self._used_optimizers
         earlier = WeakSet(self._used_optimizers)
-        kept = set()
+        reused = set()
 
         def before_step(optimizer: Optimizer, *_: object) -> None:
             used.add(optimizer)
+            # A scheduler leaves "initial_lr" in its optimizer. Plain SGD without one has nothing to lose in a restart.
             if optimizer in earlier and (optimizer.state or "initial_lr" in optimizer.param_groups[0]):
-                kept.add(optimizer)
+                reused.add(optimizer)
 
         with register_optimizer_step_pre_hook(before_step):
-            yield kept
+            yield reused
 
     # ---- the data and the module
 
@@ -167,13 +174,13 @@ class ParallelClient(TorchClient, LedClient):
         train = self._examples.train(ctx)
         test = self._examples.test(ctx)
         sampler = sampler_of_ranks(train, ctx.world_size)
-        is_split = all(group.from_each(sampler is not None and sampler.rank == ctx.rank))
-        if not (is_split or self._continues or self._examples.declared_count):  # a trainer splits the data itself
+        is_split = all(group.all_gather(sampler is not None and sampler.rank == ctx.rank))
+        if not (is_split or self._uses_trainer or self._examples.declared_count):  # a trainer splits the data itself
             raise Unsupported(NOT_SPLIT)
         if sampler_of_ranks(test, ctx.world_size) is not None:
-            raise Unsupported(f"the held-out data is split among the ranks; {WHOLE}")
+            raise Unsupported(f"the held-out data is split among the ranks; {HELD_OUT_REMEDY}")
         for kind, loader in (("training", train), ("held-out", test)):
-            lengths = group.from_each(length_of(loader))
+            lengths = group.all_gather(length_of(loader))
             if len(set(lengths)) > 1:
                 raise Unsupported(f"the ranks' {kind} data have the lengths {lengths}; give each the same number")
 
@@ -181,12 +188,17 @@ class ParallelClient(TorchClient, LedClient):
         from umbel.frameworks.torch.parallel import building
         from umbel.frameworks.torch.parallel.module import DistributedModule
 
-        make = partial(self._new_module, ctx)
-        module = without_weights(make) if ctx.rank else self._made.pop().restored() if self._made else make()
+        factory = partial(self._new_module, ctx)
+        if ctx.rank != 0:
+            module = build_without_weights(factory)
+        elif self._module_slot:  # `initial` has built it already
+            module = self._module_slot.pop().restore()
+        else:
+            module = factory()
         if optimizer_state.find(module)[0]:
-            raise Unsupported(KEPT)
-        module = building.distributed(module, partial(self._wrap, ctx=ctx), group)
-        self._made.append(DistributedModule(module, group))
+            raise Unsupported(KEPT_OPTIMIZER)
+        module = building.distribute_module(module, partial(self._wrap, ctx=ctx), group)
+        self._module_slot.append(DistributedModule(module, group))
         self._keeps_optimizers.add(False)
 
     def _wrap(self, module: torch.nn.Module, ctx: Context) -> object:
@@ -195,16 +207,16 @@ class ParallelClient(TorchClient, LedClient):
         if callable(self._parallel):
             return self._parallel(module, ctx)
         if self._parallel == "fsdp":
-            shard_blocks(module, self._connected(ctx))
+            shard_blocks(module, self._connect(ctx))
             return module
         module.to(ctx.device)
-        return module if self._continues else DistributedDataParallel(module)
+        return module if self._uses_trainer else DistributedDataParallel(module)  # a trainer applies DDP itself
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
         """A DistributedSampler repeats its order unless it is told the epoch, which `train` does not know."""
         sampler = sampler_of_ranks(loader, ctx.world_size)
-        before = max(0, ctx.round - 1) * math.ceil(self._length(ctx)[0])
-        for number, epoch in enumerate(super()._epochs_of(loader, ctx), before):
+        earlier_epochs = max(0, ctx.round - 1) * math.ceil(self._length(ctx)[0])
+        for number, epoch in enumerate(super()._epochs_of(loader, ctx), earlier_epochs):
             if sampler is not None:
                 sampler.set_epoch(number)
             yield epoch
@@ -216,7 +228,7 @@ class ParallelClient(TorchClient, LedClient):
         return super()._call_evaluate(module.to(ctx.device) if ctx.world_size == 1 else module, batches, ctx)
 
 
-def _call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
+def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
     """Describes a call to the other ranks. Of the model and of the algorithm's terms, it has only the names."""
     terms = ctx._terms
     settings = {name: float(value) for name, value in ctx.strategy_parameters.items()}
@@ -235,11 +247,11 @@ def _call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str,
     }
 
 
-def _numbers(metrics: Any, pooled: bool) -> dict[str, float]:
+def _numeric_metrics(metrics: Any, pooled: bool) -> dict[str, float]:
     """Returns the metrics that are numbers. ``pooled``: also those like the AUC, which have no meaningful mean."""
-    found = {}
+    numbers = {}
     for name, value in metrics.items() if isinstance(metrics, Mapping) else [("result", metrics)]:
         with contextlib.suppress(NotANumber):
             if pooled or not isinstance(value, Pooled):
-                found[str(name)] = float(as_float(value))
-    return found
+                numbers[str(name)] = float(as_float(value))
+    return numbers

@@ -23,12 +23,12 @@ BACKENDS = {"cpu": "gloo", "cuda": "cpu:gloo,cuda:nccl", "xpu": "cpu:gloo,xpu:xc
 def check_devices(store: dist.Store, rank: int, size: int, device: torch.device) -> None:
     """Raises Unsupported unless each rank has a GPU of its own, or none has any. Under a scheduler, only its UUID tells
     one rank's ``cuda:0`` from another's."""
-    own: object = "cpu"
+    device_id: object = "cpu"
     if device.type != "cpu":  # older versions of torch know no UUID of Intel's GPUs
-        own = getattr(getattr(torch, device.type).get_device_properties(device), "uuid", rank)
-    store.set(f"umbel/gpu/{rank}", str(own))
-    found = [store.get(f"umbel/gpu/{other}") for other in range(size)]
-    count = len(set(found) - {b"cpu"})
+        device_id = getattr(getattr(torch, device.type).get_device_properties(device), "uuid", rank)
+    store.set(f"umbel/gpu/{rank}", str(device_id))
+    device_ids = [store.get(f"umbel/gpu/{other}") for other in range(size)]
+    count = len(set(device_ids) - {b"cpu"})
     if 0 < count < size:
         raise Unsupported(
             f"{size} ranks need one GPU each, but they have {count}; request one for each, or fewer ranks"
@@ -67,46 +67,49 @@ class RankGroup:
         else:
             getattr(torch, self.device.type).set_device(self.device)
         if not dist.is_initialized():
-            store = self._store(host, port)
+            store = self._open_store(host, port)
             check_devices(store, self.rank, self.size, self.device)
             dist.init_process_group(BACKENDS[self.device.type], store=store, rank=self.rank, world_size=self.size)
-        self._messages = dist.new_group(backend="gloo")
+        self._cpu_group = dist.new_group(backend="gloo")
 
-    def _store(self, host: str, port: int) -> dist.Store:
-        listening = listen_on_loopback(host, port, self.rank)
-        return dist.TCPStore(host, port, self.size, not self.rank, dist.default_pg_timeout, master_listen_fd=listening)
+    def _open_store(self, host: str, port: int) -> dist.Store:
+        listen_fd = listen_on_loopback(host, port, self.rank)
+        is_master = self.rank == 0
+        return dist.TCPStore(host, port, self.size, is_master, dist.default_pg_timeout, master_listen_fd=listen_fd)
 
-    def number(self, own: int, source: int = 0) -> int:
-        """Returns the number that the rank ``source`` has given."""
-        held = torch.tensor([int(own)])
-        dist.broadcast(held, source, self._messages)
-        return int(held)
+    def broadcast_int(self, value: int, source: int = 0) -> int:
+        """Returns the ``value`` of the rank ``source`` at every rank."""
+        tensor = torch.tensor([int(value)])
+        dist.broadcast(tensor, source, self._cpu_group)
+        return int(tensor)
 
-    def message(self, own: Any = None, source: int = 0) -> Any:
-        """Returns the plain values and tensors that the rank ``source`` has given. Unlike torch's collectives for
-        objects, it runs no code that arrives over the network."""
+    def broadcast(self, value: Any = None, source: int = 0) -> Any:
+        """Returns the ``value`` of the rank ``source`` at every rank. It may consist of plain values and tensors.
+        Unlike torch's `broadcast_object_list`, this unpickles no code that arrives over the network."""
+        # The length goes first, since the receivers have to allocate the buffer.
         if self.rank == source:
             file = io.BytesIO()
-            torch.save(own, file)
-            self.number(file.tell(), source)
-            dist.broadcast(torch.frombuffer(file.getbuffer(), dtype=torch.uint8), source, self._messages)
-            return own
-        data = torch.empty(self.number(0, source), dtype=torch.uint8)
-        dist.broadcast(data, source, self._messages)
+            torch.save(value, file)
+            self.broadcast_int(file.tell(), source)
+            dist.broadcast(torch.frombuffer(file.getbuffer(), dtype=torch.uint8), source, self._cpu_group)
+            return value
+        data = torch.empty(self.broadcast_int(0, source), dtype=torch.uint8)
+        dist.broadcast(data, source, self._cpu_group)
         return torch.load(io.BytesIO(data.numpy().tobytes()), weights_only=True)
 
-    def from_each(self, own: Any) -> list[Any]:
-        """Returns the message of each rank."""
-        return [self.message(own, source) for source in range(self.size)]
+    def all_gather(self, value: Any) -> list[Any]:
+        """Returns the ``value`` of each rank, in the order of the ranks."""
+        return [self.broadcast(value, source) for source in range(self.size)]
 
     def scatter(self, value: torch.Tensor | None, into: torch.Tensor) -> torch.Tensor:
         """Sets each rank's part of a tensor, and returns the tensor. Only rank 0 needs to have the ``value``."""
         full = torch.empty(into.shape, dtype=into.dtype, device=self.device)
-        if not self.rank and value is not None:
+        if self.rank == 0 and value is not None:
             full.copy_(value)
         if isinstance(into, DTensor):
             into.detach().to_local().copy_(distribute_tensor(full, into.device_mesh, into.placements).to_local())
         elif full.numel():
+            # A replicated tensor is sent as bytes, since the backends do not support every dtype.
             dist.broadcast(full.view(-1).view(torch.uint8), 0)
             into.detach().copy_(full)
         return into

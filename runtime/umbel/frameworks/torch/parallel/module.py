@@ -12,91 +12,96 @@ from torch.distributed.tensor import DTensor
 
 from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.frameworks.torch.parallel.group import RankGroup
-from umbel.frameworks.torch.tensors import SHARDED, as_received, as_sent, by_plain_name
+from umbel.frameworks.torch.tensors import SHARDED, as_received, as_sent, unwrapped_state_dict
 from umbel.sdk.api import ReturnError, Unsupported
 
 DIVERGED = (
     "differs between the ranks after training, so they have not averaged its gradients; call the module that `train` "
     "gets, not its `.module`, and let `parallel` wrap or shard all of it"
 )
-SAMPLE = 4096  # values of each parameter that the ranks compare
+SAMPLE_SIZE = 4096  # values of each parameter that the ranks compare
 
 
 class DistributedModule(ManagedModule):
-    """One rank's part of the silo's module. At every rank but the first, arrays by name have only their names."""
+    """One rank's part of the silo's module. Only rank 0 gets arrays; the others get the same keys with None."""
 
-    def __init__(self, made: torch.nn.Module, group: RankGroup) -> None:
+    def __init__(self, module: torch.nn.Module, group: RankGroup) -> None:
         self._group = group
         self._received: Mapping[str, Any] = {}
-        self.shards = [part for part in made.modules() if isinstance(part, FSDPModule)]
-        if any(isinstance(part, FullyShardedDataParallel) for part in made.modules()):
+        self.shards = [layer for layer in module.modules() if isinstance(layer, FSDPModule)]
+        if any(isinstance(layer, FullyShardedDataParallel) for layer in module.modules()):
             raise Unsupported("`parallel` returned the older FullyShardedDataParallel; use fully_shard")
-        for name, parameter in made.named_parameters():
+        for name, parameter in module.named_parameters():
             if isinstance(parameter, DTensor) and parameter.device_mesh.size() != group.size:
                 raise Unsupported(f"{name!r} is sharded over some of the ranks; give fully_shard a mesh of all ranks")
-        super().__init__(made)
+        super().__init__(module)
 
     def refuse_sharded(self) -> None:
-        if self.shards != [part for part in self._module.modules() if isinstance(part, FSDPModule)]:
+        """Allows the sharding of `parallel`, and refuses any that the script has added."""
+        if self.shards != [layer for layer in self._module.modules() if isinstance(layer, FSDPModule)]:
             raise Unsupported(f"the module {SHARDED}")
-        for part in self.shards:  # a forward pass without a backward pass leaves whole parameters in the module
-            part.reshard()
+        for layer in self.shards:  # a forward pass without a backward pass leaves whole parameters in the module
+            layer.reshard()
 
-    def _settle(self) -> None:
+    def _sync_replaced_tensors(self) -> None:
         self.refuse_sharded()
-        now = by_plain_name(self._module)
-        for name, own in self._tensors.items():
-            if isinstance(own, torch.nn.Parameter) and now.get(name) is not own:
+        current = unwrapped_state_dict(self._module)
+        for name, original in self._tensors.items():
+            if isinstance(original, torch.nn.Parameter) and current.get(name) is not original:
                 raise Unsupported(f"the script replaced the parameter {name!r}; with `parallel`, change it in place")
-        super()._settle()
+        super()._sync_replaced_tensors()
 
     def load(self, parameters: Mapping[str, Any]) -> None:
         self._received = parameters
         super().load(parameters)
 
-    def _set(self, name: str, array: Any) -> None:
-        self._group.scatter(None if self._group.rank else self._checked(name, array), self._tensors[name])
+    def _load_tensor(self, name: str, array: Any) -> None:
+        value = self._convert_and_check(name, array) if self._group.rank == 0 else None
+        self._group.scatter(value, self._tensors[name])
 
-    def by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
-        group = self._group
-        keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
-        return {
-            own: group.scatter(None if group.rank else as_received(arrays[key], own), torch.empty_like(own))
-            for own, key in keys
-            if key is not None and key in arrays
-        }
+    def key_by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
+        """Shards each array like its tensor, so that it can be added to that tensor's gradient."""
+        by_tensor = {}
+        for name, tensor in self._tensors.items():
+            key = self._keys[name]
+            if key is not None and key in arrays:
+                value = as_received(arrays[key], tensor) if self._group.rank == 0 else None
+                by_tensor[tensor] = self._group.scatter(value, torch.empty_like(tensor))
+        return by_tensor
 
-    def adopt(self, trained: torch.nn.Module | Mapping[str, Any], in_place: bool) -> bool:
+    def copy_from(self, trained: torch.nn.Module | Mapping[str, Any], in_place: bool) -> bool:
         if isinstance(trained, Mapping) or set(trained.parameters()) != set(self._module.parameters()):
             raise ReturnError("`train` returned a copy or a state_dict; with `parallel`, train the module in place")
         return False
 
     def differs_from(self, parameters: Mapping[str, Any]) -> bool:
-        self._settle()
-        return sum(not np.array_equal(array, parameters[key]) for key, array in self._gathered()) > 0
+        self._sync_replaced_tensors()
+        # `any` would stop at the first difference, and leave the other ranks waiting in the next gather.
+        return sum(not np.array_equal(array, parameters[key]) for key, array in self._gather_arrays()) > 0
 
-    def _sent(self) -> dict[str, Any]:
+    def _arrays_to_send(self) -> dict[str, Any]:
         """Overwrites the received arrays, so that rank 0 needs no further copy of the model."""
         self._require_equal_replicas()
-        for key, array in self._gathered():
+        for key, array in self._gather_arrays():
             self._received[key][...] = array
         return dict(self._received)
 
-    def _gathered(self) -> Iterator[tuple[str, Any]]:
+    def _gather_arrays(self) -> Iterator[tuple[str, Any]]:
         """Yields the values at rank 0, and nothing at the others. All have to read it to its end."""
         for name, key in self._keys.items():
             if key is not None:
                 full = self._group.gather(self._tensors[name])
-                if not self._group.rank:
+                if self._group.rank == 0:
                     yield key, as_sent(full)
 
     def _require_equal_replicas(self) -> None:
+        """Raises Unsupported at all ranks if a replicated parameter differs between them."""
         samples = {
-            name: tensor.detach().reshape(-1)[:: max(1, tensor.numel() // SAMPLE)].cpu().clone()
+            name: tensor.detach().reshape(-1)[:: max(1, tensor.numel() // SAMPLE_SIZE)].cpu().clone()
             for name, tensor in self._tensors.items()
             if self._keys[name] is not None and name not in self.buffers and not isinstance(tensor, DTensor)
         }
-        first = self._group.message(samples)
-        differing = [name for name, own in samples.items() if not torch.allclose(own, first[name], equal_nan=True)]
-        for names in filter(None, self._group.from_each(differing[:1])):
+        reference = self._group.broadcast(samples, source=0)
+        differing = [name for name in samples if not torch.allclose(samples[name], reference[name], equal_nan=True)]
+        for names in filter(None, self._group.all_gather(differing[:1])):
             raise Unsupported(f"{names[0]!r} {DIVERGED}")
