@@ -194,3 +194,11 @@ def test_bad_settings_are_named(history: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setitem(sys.modules, "mlflow", None)
     with pytest.raises(JobError, match="pip install mlflow-skinny"):
         Trackers(job(mlflow="http://127.0.0.1").manifest, "uid", history, print)
+
+
+def test_the_curve_begins_with_the_initial_model(history: Path, tmp_path: Path) -> None:
+    history.with_name("initial.jsonl").write_text(line(0, 10))
+    trackers = Trackers(job(tensorboard=str(tmp_path / "logs")).manifest, "uid", history, pytest.fail)
+    trackers.start()
+    trackers.finish("Failed", tmp_path / "model.safetensors")
+    assert in_tensorboard(tmp_path / "logs") == [(0, 10), *LOSSES]

@@ -72,8 +72,8 @@ async def test_the_model_of_a_deleted_job(api: Api) -> None:
 async def test_the_report_of_a_job_says_whether_it_has_ended(api: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pod that reads the volume is tried in a real cluster."""
 
-    async def history(*_: object) -> bytes:
-        return b'{"round": 3, "outcome": "Committed"}\n'
+    async def history(*arguments: object) -> bytes:
+        return b'{"round": 3, "outcome": "Committed"}\n' if job_report.HISTORY in arguments else b""
 
     monkeypatch.setattr(job_report, "read_files", history)
     job(api, "Complete")
@@ -492,3 +492,19 @@ def test_the_best_model_does_not_overwrite_the_last(api: Api, monkeypatch: pytes
     monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0")))
     for options, file in (([], "digits.safetensors"), (["--best"], "digits-best.safetensors")):
         assert CliRunner().invoke(model.get, ["digits", "-n", "default", *options]).output.startswith(f"{file}: ")
+
+
+async def test_status_and_report_have_the_initial_model(api: Any, mounted: Path) -> None:
+    initial = {"round": 0, "attempt": 0, "evaluate": {"loss": 0.25}}
+    world = started(evaluation={"initial": True})
+    world.serve("Complete", rounds=2, reason="AllRoundsCommitted", initial=initial)
+    world.settle()
+    assert world.obj["status"]["initialMetrics"] == [{"name": "loss", "phase": "evaluate", "value": 0.25}]
+    assert [entry["round"] for entry in world.obj["status"]["history"]] == [1, 2]
+
+    volume = next(volumes._volume(obj) for obj in world.objects.values() if obj["kind"] == "PersistentVolumeClaim")
+    (mounted / "job").mkdir()
+    (mounted / "job/initial.jsonl").write_text(json.dumps(initial) + "\n")
+    (mounted / "job/history.jsonl").write_text('{"round": 2, "evaluate": {"loss": 0.125}}\n')
+    report = await job_report.read_report(api, volume, None, "", Energy())
+    assert report.initial.evaluate == {"loss": 0.25}

@@ -43,8 +43,9 @@ def service(settings: Settings, request: pytest.FixtureRequest) -> Iterator[Fede
     driver.preflights = SimpleNamespace(due=lambda: False)
     driver.coordinator = AcceptingDriver(LAYOUT).coordinator
     spec = job().spec
-    compression = spec.compression.model_copy(update=getattr(request, "param", {}))
-    made = job().model_copy(update={"spec": spec.model_copy(update={"compression": compression})})
+    changes = getattr(request, "param", {})
+    parts = {name: getattr(spec, name).model_copy(update=fields) for name, fields in changes.items()}
+    made = job().model_copy(update={"spec": spec.model_copy(update=parts)})
     with ThreadPoolExecutor(1) as executor:
         yield FederationService(
             job=made,
@@ -105,7 +106,14 @@ async def test_without_a_common_version_the_client_is_told_the_servers_versions(
     assert f"this server speaks {' and '.join(map(str, server))};" in refused.message
 
 
-@pytest.mark.parametrize("service", [{"updates": "Int4"}, {"model": "Int4"}], indirect=True)
+@pytest.mark.parametrize("service", [{"evaluation": {"initial": True}, "app": {"script": "train.py"}}], indirect=True)
+async def test_a_client_whose_trainer_would_skip_the_initial_model_is_refused(service: FederationService) -> None:
+    refused = (await answered(service, hello([1]))).refused
+    assert refused.permanent
+    assert "spec.evaluation.initial" in refused.message
+
+
+@pytest.mark.parametrize("service", [{"compression": {name: "Int4"}} for name in ("updates", "model")], indirect=True)
 async def test_a_client_that_does_not_know_int4_is_refused_for_good(service: FederationService) -> None:
     refused = (await answered(service, hello([1]))).refused
     assert refused.permanent

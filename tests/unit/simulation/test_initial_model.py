@@ -81,7 +81,7 @@ def test_a_job_without_rounds_keeps_its_one_row() -> None:
 
 
 def test_devices_of_a_pool_evaluate_it() -> None:
-    job = make_job([2, 1], pool={"name": "phones"}, rounds={"total": 1, "updates": 100})
+    job = make_job([2, 1], pool={"name": "phones"}, rounds={"total": 1, "updates": 100}, privacy={"minCohort": 100})
     assert umbel.simulate(job, population=300).initial_metrics["loss"] == 2
 
 
