@@ -60,6 +60,8 @@ def run_training(
     rounds = LightningIntervals if isinstance(interval, int) else LightningEpochs
     callback = type("UmbelRounds", (LightningTests if run.tests else rounds, base), {})(run)
     trainer.callbacks.insert(0, callback)
+    reloader = type("UmbelReloader", (CheckpointReloader, base), {})(run)
+    trainer.callbacks.append(reloader)
     try:
         if run.tests:
             _test(run, trainer, call.arguments)
@@ -68,6 +70,7 @@ def run_training(
             fit(*call.args, **call.kwargs)
     finally:
         trainer.callbacks.remove(callback)
+        trainer.callbacks.remove(reloader)
 
 
 def _test(run: TrainerRun, trainer: Any, given: dict[str, Any]) -> None:
@@ -126,6 +129,20 @@ class Trainable:
     def load_state_dict(self, state: list[bool]) -> None:
         for (holder, name), value in zip(self._flags, state, strict=True):
             setattr(holder, name, value)
+
+
+class CheckpointReloader:
+    """The last of the callbacks. A `BatchSizeFinder` or `LearningRateFinder` restores a checkpoint of its own, and
+    Lightning then forgets the one that it was resuming from. The training would begin at its first epoch again."""
+
+    def __init__(self, run: TrainerRun) -> None:
+        self._run = run
+
+    def on_fit_start(self, trainer: Any, module: Any) -> None:
+        resumed = self._run.resumed
+        if resumed and str(trainer.ckpt_path) != str(resumed):
+            # Lightning has no public way to do this. The tests of the two finders fail if this one changes.
+            trainer._checkpoint_connector._restore_modules_and_callbacks(resumed, weights_only=False)
 
 
 class LightningValidations:
