@@ -599,6 +599,24 @@ spec:
                 with spec.privacy.differentialPrivacy.unit: Example or Person, under which these are shares
                 of counts; use min 0 and max 1'
               fieldPath: .metrics
+            - rule: '!(has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.maxParticipations)
+                && (!has(self.pool)))'
+              message: a job with silos is incompatible with spec.privacy.differentialPrivacy.maxParticipations,
+                since the same silos are needed round after round; leave the bound out, or use spec.pool
+              fieldPath: .silos
+            - rule: >-
+                !(has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.maxParticipations)
+                && (has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit !=
+                'Member'))
+              message: Example or Person is incompatible with spec.privacy.differentialPrivacy.maxParticipations,
+                which is for noise at the server; use Member
+              fieldPath: .privacy.differentialPrivacy.unit
+            - rule: >-
+                !(has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.maxParticipations)
+                && (has(self.rounds.mode) && self.rounds.mode == 'Buffered'))
+              message: Buffered is incompatible with spec.privacy.differentialPrivacy.maxParticipations,
+                since a device that restarts could be in one sum twice; use Synchronous
+              fieldPath: .rounds.mode
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.rounds.stopWhen) && has(self.rounds.stopWhen.metric)
                 && !self.metrics.exists(m, m.name == self.rounds.stopWhen.metric && has(m.min) && has(m.max))))'
               message: a metric without min and max is incompatible with spec.privacy.differentialPrivacy,
@@ -3067,6 +3085,14 @@ spec:
                           ε, but requires Umbel 0.3 or later in every silo. Default: Renyi.'
                         type: string
                         enum: [Renyi, PLD]
+                      maxParticipations:
+                        description: 'With spec.pool and unit Member: the most trainings and evaluations,
+                          together, that one device takes on. The noise is planned for that many. Requires
+                          Umbel 0.6 or later on the devices. Default: no bound.'
+                        type: integer
+                        minimum: 1
+                        maximum: 100000
+                        format: int64
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.secureAggregation) ? has(oldSelf.secureAggregation) && self.secureAggregation

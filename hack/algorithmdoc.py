@@ -129,7 +129,8 @@ RESTRICTIONS = """\
 | | `results.bySilo` is not available. | The budget covers only pooled results. |
 | `unit: Example` or `Person`, in addition | In `metrics`, a range of accuracy, precision, recall or auc must be 0 to 1. | They are shares of counts. |
 | `unit: Member`, in addition | `strategy.weights` is not available, and `strategy.weighting` must be `Uniform`. | All updates must have the same weight. |
-| | `privacy.secureAggregation` is not available. | The server has to clip each update. |"""  # noqa: E501
+| | `privacy.secureAggregation` is not available. | The server has to clip each update. |
+| `maxParticipations`, in addition | It needs `pool`, `Synchronous` rounds, and `Member` as `privacy.differentialPrivacy.unit`. | Devices take turns, and each is in a sum at most once. |"""  # noqa: E501
 
 
 def _strategy(name: str, rule: strategies.Profile) -> str:

@@ -148,6 +148,9 @@ AT_APPLY: list[dict[str, Any]] = [
     {**WEIGHTED, "privacy__secureAggregation": "Everyone"},
     {**WEIGHTED, "privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
     {**WEIGHTED, "analysis": ANALYSIS},
+    # a bound on participations
+    {"privacy__differentialPrivacy": {**NOISE, "maxParticipations": 1}},
+    {"privacy__differentialPrivacy": {**NOISE, "unit": "Member", "maxParticipations": 1}, "rounds__mode": "Buffered"},
     # results by silo
     {
         "results__bySilo": True,

@@ -160,6 +160,7 @@ class Case:
     initial = False  # spec.evaluation.initial; see test_initial_evaluation.py
     mixed = False  # the model has several tensors, of two dtypes
     rescale_cap = 4.0
+    max_participations = 0  # see test_participations.py
 
     def __str__(self) -> str:
         return "-".join(axis if value is True else value for axis, value in vars(self).items() if value)

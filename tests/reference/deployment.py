@@ -204,11 +204,19 @@ class Deployment:
         self.broadcasts[loaded.info.round] = self.model.broadcast.copy()
         self.board = ReleasedRounds.from_json(loaded.state.get("board", {}))
         self.steps, self.tasks, self.accepted = deque(), {}, []
-        self.core = Coordinator(self.job, self.model, self, self, epoch=self.epoch, members=None, saved=loaded.state)
+        self.core = Coordinator(
+            self.job, self.model, self, self, epoch=self.epoch, members=self.membership(), saved=loaded.state
+        )
         self.started()
         for name in self.case.silos:
             self.connect(name, restart=name not in self.silos)
         self.core.handle(ev.MembersChanged(frozenset(self.case.silos)))
+
+    def membership(self):
+        """Returns a pool's; silos are listed later."""
+
+    def participations_left(self, name: str) -> int:
+        return 0
 
     def started(self) -> None:
         """There is a new coordinator."""
@@ -228,7 +236,9 @@ class Deployment:
                 self.silos[name] = SiloProcess(self.new_app(), info, welcome, noise)
         self.core.receipts.claim(name, self.silos[name].files.receipt)
         self.core.declare_weight(name, problem.SITE_WEIGHTS.get(name, 0) * self.case.site_weights)
-        self.core.handle(ev.Joined(name, next(self.sessions), self.examples(name)))
+        self.core.handle(
+            ev.Joined(name, next(self.sessions), self.examples(name), False, self.participations_left(name))
+        )
 
     def examples(self, name: str) -> int:
         return (problem.HELD_OUT if name in self.case.test_silos else problem.EXAMPLES)[name]

@@ -33,6 +33,11 @@ def multipliers(rounds, initial):
     return np.sqrt((planned + np.ceil(planned / 10)) / (precision * np.array([0.9, 0.1])))
 
 
+def bounded_multiplier(participations):
+    """Each of a device's participations gets the same part of the budget."""
+    return np.sqrt(participations / (2 * (problem.EPSILON - conversion(ORDERS)) / ORDERS).max())
+
+
 def least_epsilon(rounds, attempts, initial):
     """``attempts``: how many trainings and evaluations there were."""
     return (ORDERS / 2 * (attempts / multipliers(rounds, initial) ** 2).sum() + conversion(ORDERS)).min()
@@ -90,6 +95,8 @@ class Federation:
 
     def __init__(self, case, rounds, normal=None):
         self.normal, (self.z_training, self.z_evaluation) = normal, multipliers(case.total, case.initial)
+        if case.max_participations:
+            self.z_training = self.z_evaluation = bounded_multiplier(case.max_participations)
         self.case, self.name, self.p = case, case.algorithm, case.parameters
         self.eta = self.p["serverLearningRate"]
         self.dtypes = problem.dtypes(case.dtype, case.mixed)

@@ -19,6 +19,7 @@ from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.checks.defaults import describe_defaults
+from umbel.manifest.checks.protection import MEMBER
 from umbel.manifest.checks.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
@@ -27,7 +28,9 @@ from umbel.report.scaling import scaling_lines
 from umbel.report.units import in_rounds, in_seconds, quoted, short
 from umbel.runner import datasets, tables
 from umbel.runner.directory import RunDirectory, fresh_path
+from umbel.runner.planning.noise_plan import noise_plan
 from umbel.runner.planning.option_checks import for_rounds
+from umbel.runner.planning.pool_size import describe_population
 from umbel.runner.progress import PlainPresenter, Presenter, QuietPresenter, TerminalPresenter, measured
 from umbel.runner.reporting import scaling
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
@@ -127,7 +130,11 @@ def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
     settings = annotate(plan.settings.model_dump(mode="json", by_alias=True), given)
     warnings = (f"warning: {risk}" for risk in ineffective(plan.job))
     remarks = comment([*describe_defaults(plan.job), *warnings])
-    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *remarks])
+    noise: list[str] = []
+    if plan.job.spec.pool and MEMBER.holds(plan.job.spec):  # `umbel run --dry-run` takes no pool
+        noise += noise_plan(plan.job, Path(), {})
+        noise += describe_population(plan.job, plan.population, plan.device.drop_out)
+    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *comment(noise), *remarks])
 
 
 def _extent(plan: SimulationPlan) -> str:

@@ -13,13 +13,22 @@ from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
 from umbel.common.script_command import INITIAL_VALIDATION
 from umbel.core.task_batch import JoinedJob
+from umbel.privacy.terms import COUNTS_PARTICIPATIONS
 from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS, MODEL_DIFFERENCES
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Tensor
 from umbel.wire import umbel_pb2 as pb
 
 PROTOCOL_VERSIONS = (1,)
-TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, INT4, ALGORITHMS, INITIAL_VALIDATION)  # for Hello
+TRAINING_FEATURES = (
+    HALF_PRECISION,
+    ENCODED_MODELS,
+    INT8_TENSORS,
+    INT4,
+    ALGORITHMS,
+    COUNTS_PARTICIPATIONS,
+    INITIAL_VALIDATION,
+)  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 
 

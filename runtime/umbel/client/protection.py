@@ -22,6 +22,7 @@ from umbel.common.script_command import STAND_IN
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
+from umbel.privacy.participations import ParticipationCount, TaskId
 from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.sdk.data_names import without_result
 from umbel.wire import failures
@@ -73,6 +74,8 @@ class Protection:
         self._pod_messages = pod_messages
         self._sent: sent_rounds.SentRounds | None = None
         self._budget: StoredBudget | None = None
+        self._participations: ParticipationCount | None = None
+        self._max_participations = 0
         self.noise: Noise | None = None
         self.aggregation: SiloAggregation = PlainAggregation()
         if approved and terms and terms.noise and terms.noise.in_silos:
@@ -141,6 +144,23 @@ class Protection:
             self._budget = StoredBudget(self._state, self.noise.terms.plan)
         self.aggregation.join(job_uid)
 
+    def adopt_bound(self, welcome: pb.Welcome) -> int:
+        """Holds the device to the job's maxParticipations, if it has any. Returns how many are left, for Declare.
+
+        This needs no approved terms: the server adds the noise, so it is trusted anyway. Raises CountUnusable.
+        """
+        noise = json.loads(welcome.noise_json or "{}")
+        if "max_participations" not in noise:
+            return 0
+        self._max_participations = noise["max_participations"]
+        if self._participations is None:
+            self._participations = ParticipationCount(self._state, welcome.job_uid)
+        return self._participations.remaining(self._max_participations)
+
+    def close(self) -> None:
+        if self._participations is not None:
+            self._participations.close()
+
     def declares(self, examples: int) -> None:
         self.aggregation.declares(examples)
 
@@ -163,7 +183,21 @@ class Protection:
         # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
         if running.reply is None and self._budget is not None and running.work.call is None:
             running.reply = self._charge(running, self._budget)
+        # But if the server adds the noise, a kept result enters a second sum with new noise, and so counts again.
+        if running.reply is None and self._participations is not None:
+            running.reply = self._count_participation(running, self._participations)
         return running.reply is None
+
+    def _count_participation(self, running: RunningTask, count: ParticipationCount) -> Reply | None:
+        """Returns None on success, and else a Decline."""
+        task = running.task
+        try:
+            if count.charge(TaskId(task.epoch, task.phase, task.round, task.attempt), self._max_participations):
+                return None
+        except OSError as error:
+            return self._decline_uncharged(running, error)
+        log.info("round %d: declined, as this device has reached the job's maxParticipations", task.round)
+        return running.declined(pb.DECLINE_BUDGET_SPENT)
 
     def _charge(self, running: RunningTask, budget: StoredBudget) -> Reply | None:
         """Charges before the work, since an optimizer's state can carry an unsent result into the next round.
@@ -175,11 +209,14 @@ class Protection:
         try:
             budget.charge(_kind(running), round_)
         except OSError as error:
-            text = f"{self._state}: the privacy budget cannot be charged ({error.strerror}); make room there"
-            log.error("round %d: %s", round_, text)
-            notices.Notices(self._state).tell(notices.ROUND, text)
-            return running.declined(pb.DECLINE_ERROR)
+            return self._decline_uncharged(running, error)
         return None
+
+    def _decline_uncharged(self, running: RunningTask, error: OSError) -> Reply:
+        text = f"{self._state}: the privacy budget cannot be charged ({error.strerror}); make room there"
+        log.error("round %d: %s", running.task.round, text)
+        notices.Notices(self._state).tell(notices.ROUND, text)
+        return running.declined(pb.DECLINE_ERROR)
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""

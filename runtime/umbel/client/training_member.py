@@ -23,6 +23,7 @@ from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
 from umbel.common.job_code import COMPARES_CODE
 from umbel.common.patience import patience_seconds
+from umbel.privacy.participations import CountUnusable
 from umbel.sdk.data_names import COLUMNS
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
@@ -75,6 +76,7 @@ class TrainingMember(Member):
             self._debiting.cancel()
 
     async def _close(self) -> None:
+        self._protection.close()
         await self._code.close()
 
     async def leave(self, seconds: float) -> None:
@@ -130,6 +132,10 @@ class TrainingMember(Member):
         message.declare.reconnected = reconnected
         message.declare.undebited = self._protection.undebited
         message.declare.code_differs = code_differs
+        try:
+            message.declare.participations_left = self._protection.adopt_bound(welcome)
+        except CountUnusable as error:
+            raise RefusedError(str(error)) from None
         if message.declare.undebited and self._debiting is None:
             self._debiting = asyncio.create_task(self._declare_when_debited())
         await link.send(message)

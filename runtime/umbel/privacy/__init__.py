@@ -10,7 +10,7 @@ charged before it begins, also one that fails. A value that cannot be bounded is
 
 - `terms` has the settings as a silo has approved them, and `noise` derives the size of the noise from them.
 - `rdp_accountant` is the Rényi accountant. `pld_accountant` and `loss_distribution` are the PLD accountant.
-- `attempts` counts a silo's attempts on its disk.
+- `attempts` counts a silo's attempts on its disk, and `participations` those of a pool's device.
 - `dp_sgd` has the limits of one private training. `umbel.frameworks.torch.dp_sgd` carries it out, beside the torch
   adapter that it extends.
 - `counts` says how metrics are counted, so that one example has a bounded effect.

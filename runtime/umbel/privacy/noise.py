@@ -20,6 +20,7 @@ from umbel.privacy.rdp_accountant import Allowance
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
 NOISE = "spec.privacy.differentialPrivacy"  # the field, for messages
+MAX_PARTICIPATIONS = f"{NOISE}.maxParticipations"
 
 Range = tuple[float, float]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import math
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
@@ -30,6 +31,7 @@ CENSUS = "metric-census"  # in Hello; see `umbel.secure_aggregation.census`
 NO_SCALING = "scaling:none"
 ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
 BY_SILO = "results-by-silo"  # in Hello: the silo consents to them; in Welcome: the server publishes them
+COUNTS_PARTICIPATIONS = "counts-participations"  # in Hello; see `umbel.privacy.participations`
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
     "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "
@@ -54,12 +56,24 @@ class NoiseTerms:
     def of(fields: Mapping[str, Any]) -> NoiseTerms:
         """The inverse of `asdict`. Raises TypeError."""
         given = dict(fields)
+        if "max_participations" in given:
+            return BoundedNoiseTerms(**given)
         return TightNoiseTerms(**given) if given.get("accounting") == "PLD" else NoiseTerms(**given)
 
     @property
     def in_silos(self) -> bool:
         """Whether the silos add the noise, by DP-SGD. Otherwise the server does."""
         return self.unit != "Member"
+
+    @property
+    def bound(self) -> int | None:
+        """The job's ``maxParticipations``."""
+        return None
+
+    def with_bound(self, bound: int | None) -> NoiseTerms:
+        """Returns the terms of the same budget for members, with another ``maxParticipations``."""
+        budget = (self.unit, self.epsilon, self.delta, self.clip, self.rounds, self.evaluations)
+        return BoundedNoiseTerms(*budget, bound) if bound else NoiseTerms(*budget)
 
     @cached_property
     def allowance(self) -> Allowance:
@@ -93,6 +107,32 @@ class TightNoiseTerms(NoiseTerms):
     def spent(self, trainings: int, evaluations: int) -> float:
         """With few examples in a batch, the first attempt can spend most of ε. Only each silo knows its batches."""
         return self.epsilon if trainings else super().spent(trainings, evaluations)
+
+
+@dataclass(frozen=True)
+class BoundedNoiseTerms(NoiseTerms):
+    """The terms of a pool with ``maxParticipations``. Only they have that field, so all others keep their digests.
+
+    A noisy sum without a device has the same distribution whatever that device's data are, and costs it nothing. So the
+    budget is divided among one device's participations, and not among the job's attempts. Rényi costs add up also if
+    the participations are public, or chosen after earlier results.
+    """
+
+    max_participations: int
+
+    @property
+    def bound(self) -> int:
+        return self.max_participations
+
+    @cached_property
+    def plan(self) -> BudgetPlan:
+        """A training and an evaluation cost the same. The server may repeat attempts while it finds devices."""
+        share = 1 / self.max_participations
+        return BudgetPlan(share, share, sys.maxsize if self.rounds else 0, sys.maxsize if self.evaluations else 0)
+
+    def spent(self, trainings: int, evaluations: int) -> float:
+        """Returns the ε of a device that has been in as many of these attempts as it may."""
+        return super().spent(min(trainings + evaluations, self.max_participations), 0)
 
 
 @dataclass(frozen=True)
@@ -279,7 +319,8 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
     releases = every and any(metric.min is not None and metric.max is not None for metric in spec.metrics)
     evaluations = max(1, -(-total // every) + bool(spec.evaluation.initial)) if releases else 0
     kind = TightNoiseTerms if given.is_tight else NoiseTerms
-    return kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
+    terms = kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
+    return terms.with_bound(given.max_participations) if given.max_participations else terms
 
 
 @dataclass(frozen=True)

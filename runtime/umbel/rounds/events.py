@@ -19,12 +19,14 @@ class Joined:
 
     ``session``: a number that the server gives to the session. Newer sessions have larger numbers, and only the newest
     one of a silo stays. ``reconnected``: the client's process has had a session before, so it has not lost its work.
+    ``participations_left``: by the device's own count; only a job with maxParticipations reads it.
     """
 
     silo: str
     session: int
     examples: int
     reconnected: bool = False
+    participations_left: int = 0
 
 
 @value

@@ -11,7 +11,7 @@ from dataclasses import replace
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import judging, reasons, scripts, transitions
-from umbel.rounds.attempt import DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
+from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
 
@@ -98,7 +98,8 @@ def _joined(state: State, event: ev.Joined) -> None:
     if membership.members is not None and not membership.is_member(event.silo):
         state.actions.append(do.EndSession(event.silo, event.session, "NOT_A_MEMBER"))
         return
-    replaced = membership.join(event.silo, event.session, event.examples)
+    participations_left = event.participations_left if state.terms.max_participations else None
+    replaced = membership.join(event.silo, event.session, event.examples, participations_left)
     if replaced is not None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
     if replaced == event.session:
@@ -195,6 +196,8 @@ def _declined(state: State, event: ev.Declined) -> None:
         attempt.finish(event.silo, MemberProgress.DECLINED, event.reason)
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
+    elif event.reason == BUDGET_SPENT and state.terms.max_participations:
+        state.membership.mark_spent(event.silo)
 
 
 def _evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:

@@ -32,6 +32,7 @@ class RoundSettings:
         self.least_quorum = min(rounds.quorum, least_quorum(spec))  # a simulation of FedAsync goes below minCohort
         self._selects = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
+        self.max_participations = self.noise.bound if self.noise else None
         self.has_script = bool(spec.app.script)
         self._spec = spec
         self._saved = saved

@@ -115,6 +115,8 @@ def _while_gathering(state: State) -> bool:
     if committed < state.terms.total:
         if not state.terms.may_train:
             state.end = _budget_spent(state)
+        elif state.membership.is_exhausted(state.terms.quorum):
+            state.end = _pool_exhausted(state)
         return state.end is not None or _open_round(state)
     if state.terms.may_evaluate and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
@@ -140,6 +142,12 @@ def _small_test_silos(state: State) -> do.Finish | None:
 def _budget_spent(state: State) -> do.Finish:
     done = state.saved.committed
     message = f"repeated attempts have used up the privacy budget after {done} of {state.terms.total} rounds"
+    return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
+
+
+def _pool_exhausted(state: State) -> do.Finish:
+    done = state.saved.committed
+    message = f"the devices have reached maxParticipations after {done} of {state.terms.total} rounds"
     return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
 
 
@@ -313,7 +321,9 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if state.end is None and scripts.have_ended(state, attempt):
         state.end = scripts.end_after(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
-    if state.end is None and state.terms.noise is not None and attempt.failed_by_budgets():
+    # Under maxParticipations, other devices can take the place of those that have spent their budgets.
+    budgets_end_job = state.terms.noise is not None and not state.terms.max_participations
+    if state.end is None and budgets_end_job and attempt.failed_by_budgets():
         state.end = _budget_spent(state)
     excused = attempt.failed_by_ineligibility(
         state.terms, deadline=verdict.deadline, connected=state.membership.is_connected
@@ -360,10 +370,21 @@ def _evaluate_or_release(state: State) -> bool:
     membership = state.membership
     if state.terms.suspended or membership.members is None or state.awaits_starters():
         return False
+    if state.terms.max_participations:
+        return _has_unspent_evaluators(state) and _open_evaluation(state)
     wait_is_over = state.evaluate_at_once or state.now >= gathering_ends_at(state)
     all_available = membership.available_totals()[0] >= membership.quorum_member_count()
     all_available &= not membership.awaits_test_silos()
     return (wait_is_over or all_available) and _open_evaluation(state)
+
+
+def _has_unspent_evaluators(state: State) -> bool:
+    """The devices that have just trained may have no participations left, so others get the time to arrive."""
+    membership = state.membership
+    wanted = membership.expected_evaluators()
+    if membership.available_totals()[0] < wanted:
+        membership.send_to_rest(())  # which frees their places
+    return membership.available_totals()[0] >= wanted or state.now >= gathering_ends_at(state)
 
 
 def _evaluation_due(state: State) -> bool:

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from umbel.privacy.noise import MAX_PARTICIPATIONS
 from umbel.rounds import preflight, reasons, transitions
 from umbel.rounds.state import Phase, State
-from umbel.rounds.warnings import DEADLINE_TOO_NEAR, EPOCHS_LOST, attendance_warnings, describe_lost_epochs, warnings_of
+from umbel.rounds.warnings import (
+    DEADLINE_TOO_NEAR,
+    EPOCHS_LOST,
+    POOL_TOO_SMALL,
+    attendance_warnings,
+    describe_lost_epochs,
+    warnings_of,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +96,11 @@ def _warnings(state: State) -> dict[str, str]:
     warnings |= attendance_warnings(saved.attendance, terms.timeout, terms.evaluation_timeout, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)
+    if _lacks_unspent_devices(state):
+        warnings[POOL_TOO_SMALL] = (
+            f"{MAX_PARTICIPATIONS}: a round needs {terms.quorum} devices, and too few have participations left; "
+            "bring in new devices, or start a job with a higher bound"
+        )
     if saved.lost_rounds:
         warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
     seconds_to_end = _seconds_to_end(state, state.now)
@@ -101,6 +114,20 @@ def _warnings(state: State) -> dict[str, str]:
             f"before round {terms.total}{unless}; raise it"
         )
     return warnings
+
+
+def _lacks_unspent_devices(state: State) -> bool:
+    """Whether only maxParticipations keeps a round from opening, after the wait for devices.
+
+    A real job goes on waiting, because its server cannot know whether other devices will come. A simulation ends.
+    """
+    if state.terms.max_participations and state.saved.reason == reasons.BUDGET_SPENT:
+        return True
+    spent = state.membership.spent_count()
+    if not spent or state.phase is not Phase.GATHERING or state.terms.suspended or state.saved.outcome == "Complete":
+        return False
+    available, _ = state.membership.available_totals()
+    return available < state.terms.quorum <= available + spent and state.now >= transitions.gathering_ends_at(state)
 
 
 def _phase(state: State) -> str:

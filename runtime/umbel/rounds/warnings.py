@@ -21,6 +21,7 @@ SILOS_MISSING = "SilosMissing"
 EVALUATIONS_LATE = "EvaluationsLate"
 DEADLINE_TOO_NEAR = "DeadlineTooNear"
 EPOCHS_LOST = "EpochsLost"
+POOL_TOO_SMALL = "PoolTooSmall"
 
 IF_EARLY = "If that round is early, try a lower learning rate, in the silos or in spec.strategy.parameters"
 

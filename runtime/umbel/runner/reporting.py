@@ -141,6 +141,8 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     noise = privacy.differential_privacy
     if noise:
         budget = f"ε {noise.epsilon:g} at δ {noise.delta:g}, clipped to {noise.clip:g}"
+        if noise.max_participations:
+            budget += f", with maxParticipations {noise.max_participations}"
         yield "differential privacy", f"for each {noise.unit.lower()}: at most {budget}"
 
 

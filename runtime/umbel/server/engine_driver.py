@@ -124,7 +124,11 @@ class EngineDriver:
         if self.finished.is_set():
             self._sessions.finish_one(channel, self.farewell(channel.silo))
         self.exchange.joined(channel.silo, features)
-        self.feed(ev.Joined(channel.silo, channel.number, declare.num_examples, declare.reconnected))
+        self.feed(
+            ev.Joined(
+                channel.silo, channel.number, declare.num_examples, declare.reconnected, declare.participations_left
+            )
+        )
 
     def take_step(self, silo: str, step: pb.SumStep) -> bool:
         """Returns False if the job has no secure sums."""

@@ -40,6 +40,11 @@ REFUSALS = {  # reason -> (message, permanent)
         "`umbel client` the manifest with --privacy",
         True,
     ),
+    "PARTICIPATIONS": (
+        "the job has spec.privacy.differentialPrivacy.maxParticipations, and this client does not count its "
+        "participations; update it to Umbel 0.6",
+        True,
+    ),
     "CARRIES": (
         "the model has buffers, and this client's secure aggregation would reveal their values; update it to Umbel 0.3",
         True,

@@ -278,20 +278,22 @@ class Tensor(_message.Message):
     def __init__(self, name: _Optional[str] = ..., dtype: _Optional[str] = ..., shape: _Optional[_Iterable[int]] = ..., offset: _Optional[int] = ..., buffer: bool = ...) -> None: ...
 
 class Declare(_message.Message):
-    __slots__ = ("num_examples", "receipt", "weight", "reconnected", "undebited", "code_differs")
+    __slots__ = ("num_examples", "receipt", "weight", "reconnected", "participations_left", "undebited", "code_differs")
     NUM_EXAMPLES_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     RECONNECTED_FIELD_NUMBER: _ClassVar[int]
+    PARTICIPATIONS_LEFT_FIELD_NUMBER: _ClassVar[int]
     UNDEBITED_FIELD_NUMBER: _ClassVar[int]
     CODE_DIFFERS_FIELD_NUMBER: _ClassVar[int]
     num_examples: int
     receipt: int
     weight: int
     reconnected: bool
+    participations_left: int
     undebited: bool
     code_differs: bool
-    def __init__(self, num_examples: _Optional[int] = ..., receipt: _Optional[int] = ..., weight: _Optional[int] = ..., reconnected: bool = ..., undebited: bool = ..., code_differs: bool = ...) -> None: ...
+    def __init__(self, num_examples: _Optional[int] = ..., receipt: _Optional[int] = ..., weight: _Optional[int] = ..., reconnected: bool = ..., participations_left: _Optional[int] = ..., undebited: bool = ..., code_differs: bool = ...) -> None: ...
 
 class Heartbeat(_message.Message):
     __slots__ = ()

@@ -42,6 +42,7 @@ BUFFERED = {"total": 8, "mode": "Buffered"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.1}}
 POOL = {"pool": {"name": "phones"}, "rounds": {"total": 8, "updates": 6}, "privacy": {"allowSmallCohort": True}}
 NOISE = {"unit": "Member", "epsilon": 8, "delta": 1e-3, "clip": 1}
+BOUNDED = {"allowSmallCohort": True, "differentialPrivacy": {**NOISE, "maxParticipations": 2}}
 FILES = ("model.safetensors", "best.safetensors", "server/state/history.jsonl", "report.html")
 
 
@@ -97,10 +98,12 @@ def results(run: Path) -> list[bytes]:
         ),
         ({"privacy": {"differentialPrivacy": NOISE}, "model": {}}, NUMBERED),
         ({"privacy": {"secureAggregation": "Everyone"}}, {}),
+        ({**POOL, "privacy": BOUNDED, "model": {}}, {**NUMBERED, "population": 70}),
     ],
     ids=[
         *("folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "Int4", "pool"),
         *("buffered pool", "buffered folders", "buffered deadlines", "abandoned rounds", "noise", "masks"),
+        "bounded pool",
     ],
 )
 def test_two_interruptions_and_a_move_change_nothing(

@@ -90,12 +90,18 @@ DP_SGD = Setting(
     lambda spec: NOISE.holds(spec) and not MEMBER.holds(spec),
     f"{NOISE.cel} && self.privacy.differentialPrivacy.unit != 'Member'",
 )
+BOUND = Setting(
+    "privacy.differentialPrivacy.maxParticipations",
+    lambda spec: bool(spec.privacy.differential_privacy and spec.privacy.differential_privacy.max_participations),
+    f"{NOISE.cel} && has(self.privacy.differentialPrivacy.maxParticipations)",
+)
 BY_SILO = Setting("results.bySilo", lambda spec: spec.results.by_silo, "self.results.bySilo")
 
 _ENCODED = Setting(
     "an encoded update", lambda spec: spec.compression.updates != "None", "self.compression.updates != 'None'"
 )
 _SELECTOR = Setting("siloSelector", lambda spec: spec.silo_selector is not None, "has(self.siloSelector)")
+_NO_POOL = Setting("a job with silos", lambda spec: spec.pool is None, "!has(self.pool)")
 _CONTINUED = Setting("continuing a job", lambda spec: spec.continue_from is not None, "has(self.continueFrom)")
 _ROSTER = Setting(
     "this number of silos",
@@ -225,6 +231,21 @@ EXCLUSIONS = (
         "metrics",
         "under which these are shares of counts",
         "use min 0 and max 1",
+    ),
+    Exclusion(
+        BOUND,
+        _NO_POOL,
+        "silos",
+        "since the same silos are needed round after round",
+        "leave the bound out, or use spec.pool",
+    ),
+    Exclusion(BOUND, DP_SGD, "privacy.differentialPrivacy.unit", "which is for noise at the server", "use Member"),
+    Exclusion(
+        BOUND,
+        equals("rounds.mode", "Buffered"),
+        "rounds.mode",
+        "since a device that restarts could be in one sum twice",
+        "use Synchronous",
     ),
     Exclusion(NOISE, _STOPS, "rounds.stopWhen.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _KEEPS, "model.keep.metric", "which releases no such metric", _RANGE),

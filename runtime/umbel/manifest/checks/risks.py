@@ -211,6 +211,9 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     if noise is None:
         return
     yield from weak_budget(noise.epsilon, noise.delta)
+    if (noise.max_participations or 0) > spec.rounds.total > 0:
+        message = f"{noise.max_participations} is more than spec.rounds.total, and may need more noise than no bound"
+        yield Risk("spec.privacy.differentialPrivacy.maxParticipations", message)
     if noise.accounting == "PLD" and not noise.is_tight:
         needs = "it needs DP-SGD, an epsilon of at most 100 and a delta of at least 1e-8"
         yield Risk("spec.privacy.differentialPrivacy.accounting", f"PLD has no effect, and Renyi is used: {needs}")

@@ -179,6 +179,13 @@ class DifferentialPrivacy(Part):
         description="The privacy accountant of DP-SGD. PLD needs less noise for the same ε, but requires Umbel "
         "0.3 or later in every silo. Default: Renyi.",
     )
+    max_participations: Integer | None = Field(
+        default=None,
+        ge=1,
+        le=100_000,
+        description="With spec.pool and unit Member: the most trainings and evaluations, together, that one device "
+        "takes on. The noise is planned for that many. Requires Umbel 0.6 or later on the devices. Default: no bound.",
+    )
 
     @property
     def is_tight(self) -> bool:

@@ -30,11 +30,13 @@ class ConnectedMember:
     """A member that has a session.
 
     ``eligible`` is False after the silo has declined as not eligible. It gets no task until it declares again.
+    ``participations_left``: under maxParticipations, what it has declared, less the tasks of this session.
     """
 
     number: int
     examples: int
     eligible: bool = True
+    participations_left: int | None = None
 
 
 @dataclass(slots=True)
@@ -76,12 +78,12 @@ class Membership:
 
     # ---- what happens to members
 
-    def join(self, silo: str, session: int, examples: int) -> int | None:
+    def join(self, silo: str, session: int, examples: int, participations_left: int | None = None) -> int | None:
         """Add a session. Returns the number of a session that has to end as replaced; it may be this one."""
         if session < self._newest.get(silo, session):
             return session
         old = self.sessions.get(silo)
-        self.sessions[silo] = ConnectedMember(session, examples)
+        self.sessions[silo] = ConnectedMember(session, examples, True, participations_left)
         self._newest[silo] = session
         self._absent_since.pop(silo, None)
         self._queued -= {silo}  # the report that it is queued is older than this session
@@ -121,6 +123,9 @@ class Membership:
     def mark_ineligible(self, silo: str) -> None:
         if silo in self.sessions:
             self.sessions[silo].eligible = False
+
+    def mark_spent(self, silo: str) -> None:
+        """Notes that a member has no participations left. Only devices of a pool have such a bound."""
 
     def leave(self, silo: str, session: int, now: float) -> None:
         """End a session. Nothing happens if a newer one has replaced it."""
@@ -215,6 +220,14 @@ class Membership:
         """Returns the number of available members and of all their examples."""
         available = self.available()
         return len(available), sum(available.values())
+
+    def spent_count(self) -> int:
+        """Returns how many connected members have no participations left."""
+        return 0
+
+    def is_exhausted(self, needed: int) -> bool:
+        """Whether fewer than ``needed`` members will ever have participations left. Only a simulation can know that."""
+        return False
 
     def queued(self) -> frozenset[str]:
         return self._queued & (self.members or frozenset())

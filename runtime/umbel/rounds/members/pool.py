@@ -4,6 +4,10 @@ Devices come and go, and no list names them: whoever belongs to the pool is a me
 connected. If more come, each device that has come since the last round opened has the same chance to stay, and the
 others are told when to come back (reservoir sampling). So rounds do not favour the devices that are always first.
 
+Under maxParticipations, a device says how many tasks it has left when it joins. One that has none is *spent*, and is
+not selected. That only avoids declined tasks: the bound itself is kept by the device, in
+`umbel.privacy.participations`.
+
 Nothing is kept about a device once it has left, except until the next round opens if it has left during the last one.
 """
 
@@ -90,12 +94,21 @@ class PoolMembership(Membership):
         self._cohort: set[str] = set()  # the devices of the last round
         self._evaluating: set[str] = set()
         self._dismissed: list[EndSession] = []
+        self._spent: set[str] = set()  # they stay connected while there is room, to get the final model
 
     # ---- what happens to devices
 
-    def join(self, silo: str, session: int, examples: int) -> int | None:
-        replaced = super().join(silo, session, examples)
-        if replaced != session:
+    def join(self, silo: str, session: int, examples: int, participations_left: int | None = None) -> int | None:
+        replaced = super().join(silo, session, examples, participations_left)
+        if replaced == session:
+            return replaced
+        if participations_left == 0:
+            self.mark_spent(silo)
+            may_owe_result = silo in self._cohort or silo in self._evaluating
+            if len(self.sessions) > self._waiting and not may_owe_result:
+                self._dismiss(silo, self._pace.seconds())
+        else:
+            self._spent.discard(silo)
             self._pace.arrived()
             self._seen += 1
             self._keep(silo, examples)
@@ -111,8 +124,24 @@ class PoolMembership(Membership):
     def mark_ineligible(self, silo: str) -> None:
         super().mark_ineligible(silo)
         self._drop(silo)
-        if silo in self.sessions and len(self.sessions) > self._waiting:
+        session = self.sessions.get(silo)
+        # The device may not have counted the task that it declines. In a new session it declares its count again.
+        if session and (len(self.sessions) > self._waiting or session.participations_left is not None):
             self._dismiss(silo, self._pace.seconds())
+
+    def mark_spent(self, silo: str) -> None:
+        if silo in self.sessions:
+            self._spent.add(silo)
+            self._drop(silo)
+
+    def _count_participations(self, invited: Collection[str]) -> None:
+        """Counts as the devices will. Their own word could come after the next selection."""
+        for silo in invited:
+            session = self.sessions[silo]
+            if session.participations_left is not None:
+                session.participations_left -= 1
+                if session.participations_left == 0:
+                    self.mark_spent(silo)
 
     def leave(self, silo: str, session: int, now: float) -> None:
         if self._is_current(silo, session):
@@ -134,7 +163,7 @@ class PoolMembership(Membership):
 
     def _keep(self, silo: str, examples: int) -> None:
         self._drop(silo)
-        if not (self._rest and silo in self._cohort):
+        if silo not in self._spent and not (self._rest and silo in self._cohort):
             self._idle.add(silo, examples)
             self._examples += examples
 
@@ -160,6 +189,7 @@ class PoolMembership(Membership):
 
     def _forget(self, silo: str) -> None:
         self._newest.pop(silo, None)
+        self._spent.discard(silo)
         if silo not in self._cohort and silo not in self._evaluating:
             self._absent_since.pop(silo, None)
 
@@ -180,6 +210,9 @@ class PoolMembership(Membership):
     def available_totals(self) -> tuple[int, int]:
         return len(self._idle), self._examples
 
+    def spent_count(self) -> int:
+        return len(self._spent)
+
     # ---- which devices are asked
 
     def send_to_rest(self, busy: Collection[str]) -> None:
@@ -188,6 +221,9 @@ class PoolMembership(Membership):
             for silo in sorted((self._cohort & self.sessions.keys()) - set(busy)):
                 self._cohort.discard(silo)
                 self._dismiss(silo, self._rest + self._pace.seconds())
+        if self._spent and len(self.sessions) > self._waiting:
+            for silo in sorted(self._spent)[: len(self.sessions) - self._waiting]:
+                self._dismiss(silo, self._pace.seconds())
 
     def select_cohort(
         self, count: int, busy: Collection[str] = (), *, by_examples: bool, seed: int, round: int, attempt: int
@@ -200,14 +236,17 @@ class PoolMembership(Membership):
         if self._rest:
             for silo in invited:
                 self._drop(silo)
+        self._count_participations(invited)
         self._seen = len(self._idle)
         self._pace.round_opened()
         return invited
 
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns as many devices as a round wants updates. They may be those that have just trained."""
-        there = [silo for silo, session in self.sessions.items() if session.eligible and silo not in busy]
+        barred = self._spent.union(busy)
+        there = [silo for silo, session in self.sessions.items() if session.eligible and silo not in barred]
         self._evaluating = set(self._generator.sample(there, min(len(there), self._updates)))
+        self._count_participations(sorted(self._evaluating))  # the order decides who is drawn later
         return self._evaluating
 
     def expected_evaluators(self) -> int:

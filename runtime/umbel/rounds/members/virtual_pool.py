@@ -47,12 +47,29 @@ class VirtualPool(PoolMembership):
         self._timed = timed
         self._arrivals = random.Random(f"{spec.seed}/arrivals")
         self._numbers: dict[str, int] = {}  # each connected device's number
+        noise = spec.privacy.differential_privacy
+        self._bound = noise.max_participations if noise else None
+        # What real devices have on their disks: the participations left to each that has had a task, by its number.
+        self._remaining: dict[int, int] = {}
         self._arrive(())
 
     def is_member(self, silo: str) -> bool:
         return True
 
+    def is_exhausted(self, needed: int) -> bool:
+        never_invited = self._size - len(self._remaining)
+        return never_invited < needed and never_invited + sum(left > 0 for left in self._remaining.values()) < needed
+
+    def _count_participations(self, invited: Collection[str]) -> None:
+        if self._bound:
+            super()._count_participations(invited)
+            for silo in invited:
+                number = self._numbers[silo]
+                self._remaining[number] = self._remaining.get(number, self._bound) - 1
+
     def send_to_rest(self, busy: Collection[str]) -> None:
+        for silo in list(self._spent):  # a virtual device does not wait for the final model
+            self.leave(silo, SESSION, self._presence.clock())
         super().send_to_rest(busy)
         self._stay_away(heeded=True)
         for silo in [silo for silo in self.sessions if silo not in busy]:
@@ -69,6 +86,7 @@ class VirtualPool(PoolMembership):
             "seen": self._seen,
             "cohort": sorted(self._cohort),
             "evaluating": sorted(self._evaluating),
+            "remaining": list(self._remaining.items()),
             "pace": self._pace.to_json(),
             "generators": [self._generator.getstate(), self._arrivals.getstate()],
         }
@@ -80,6 +98,10 @@ class VirtualPool(PoolMembership):
         self._pace.restore(data["pace"])
         self._numbers = data["numbers"]
         self._seen = data["seen"]
+        self._remaining = dict(data.get("remaining", ()))
+        for silo, session in self.sessions.items():
+            session.participations_left = self._remaining.get(self._numbers[silo], self._bound)
+        self._spent = {silo for silo, session in self.sessions.items() if session.participations_left == 0}
         self._examples = sum(self._idle.examples.values())
         self._cohort = set(data["cohort"])
         self._evaluating = set(data["evaluating"])
@@ -88,6 +110,8 @@ class VirtualPool(PoolMembership):
 
     def _arrive(self, busy: Collection[str]) -> None:
         def may_come(number: int) -> bool:
+            if self._remaining.get(number) == 0:
+                return False
             silo = self._name(number)
             return silo not in self.sessions and silo not in busy and self._presence.is_there(number)
 
@@ -97,7 +121,9 @@ class VirtualPool(PoolMembership):
         self._numbers |= come
         for silo, examples in zip(come, self._count(list(come)) if come else (), strict=True):
             if examples:
-                self.join(silo, SESSION, examples)
+                self.join(silo, SESSION, examples, self._remaining.get(come[silo], self._bound))
+            elif self._bound:  # it will never take part, which `is_exhausted` has to know
+                self._remaining[come[silo]] = 0
         self._stay_away(heeded=self._timed)
         self._numbers = {silo: self._numbers[silo] for silo in self.sessions}
 

@@ -39,11 +39,14 @@ def noise_plan(
     planned = terms.spent(terms.rounds, terms.evaluations)
     yield f"Differential privacy for each {terms.unit.lower()}, at delta {terms.delta:g}:"
     spent = f"  {terms.rounds} rounds spend epsilon {planned:.3g}"
-    if isinstance(terms, TightNoiseTerms):
+    if terms.bound:
+        yield f"{spent} for a device that reaches maxParticipations ({terms.bound}), with repeated attempts"
+    elif isinstance(terms, TightNoiseTerms):
         yield f"{spent} at most, with repeated attempts, by PLD accounting"
     else:
         yield f"{spent}; the rest of {terms.epsilon:g} is for repeated attempts"
-    yield f"  the job ends as BudgetSpent after {plan.trainings} attempts"
+    if not terms.bound:
+        yield f"  the job ends as BudgetSpent after {plan.trainings} attempts"
     if not terms.rounds:
         yield "  nothing is trained"
     elif terms.unit == "Member":

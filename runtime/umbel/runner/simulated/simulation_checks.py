@@ -17,6 +17,7 @@ from umbel.manifest.strategies import SINGLE_UPDATES
 from umbel.report.units import in_bytes
 from umbel.runner import datasets
 from umbel.runner.planning.option_checks import check_readable
+from umbel.runner.planning.pool_size import check_population
 from umbel.simulation.settings import CENTRAL, CLIENT, SimulationPlan
 from umbel.sizing.job import PAIR_BYTES
 from umbel.sizing.machine import container_limit
@@ -34,6 +35,7 @@ def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
             raise CliError(f"evaluators: {fault}; use at least {least}, and `test` for one central test set")
     if plan.given_data:
         datasets.check_read(plan.job)
+    check_population(plan.job, plan.population, plan.device.drop_out)
     _check_test_set(plan)
     _check_device_speed(plan)
     for name, path in (plan.settings.data or {}).items():

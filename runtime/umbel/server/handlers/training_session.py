@@ -13,8 +13,9 @@ from umbel.common.failure import DATA, MEMORY, POLICY, Failure
 from umbel.common.job_code import COMPARES_CODE
 from umbel.common.script_command import INITIAL_VALIDATION
 from umbel.job import FederatedJob
+from umbel.manifest.checks.protection import BOUND
 from umbel.manifest.fields.config import Settings
-from umbel.privacy.terms import CENSUS
+from umbel.privacy.terms import CENSUS, COUNTS_PARTICIPATIONS
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
 from umbel.sdk.data_names import COLUMNS
@@ -75,6 +76,8 @@ class TrainingSession(MemberSession):
             return "ALGORITHM"
         if self._job.spec.evaluation.initial and self._job.spec.app.script and INITIAL_VALIDATION not in hello.features:
             return "INITIAL_VALIDATION"
+        if BOUND.holds(self._job.spec) and COUNTS_PARTICIPATIONS not in hello.features:
+            return "PARTICIPATIONS"
         reason = self._unapproved(hello)
         if reason:
             return reason

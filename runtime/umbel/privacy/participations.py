@@ -1,0 +1,88 @@
+"""A device's count of the tasks that it has taken in a job with ``maxParticipations``.
+
+The server plans its noise for that many sums with one device in them. It cannot recognize a device that returns, so
+the guarantee rests on this count. A task is counted on the disk before its work begins. Thus nothing uncounted is ever
+sent, and the count does not depend on the device's data.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+from pathlib import Path
+from typing import NamedTuple
+
+from umbel.common import files
+from umbel.errors import UmbelError
+
+FILE = "participations.json"  # the count of each job, by its uid
+LOCK_FILE = "participations.lock"
+
+
+class CountUnusable(UmbelError):
+    """The device cannot keep its count, so it must not take part."""
+
+
+class TaskId(NamedTuple):
+    """The fields of a task that identify the one sum which its result can enter."""
+
+    epoch: int
+    phase: int
+    round: int
+    attempt: int
+
+
+class ParticipationCount:
+    """The count in the folder ``state``, which is locked until `close`. Raises CountUnusable."""
+
+    def __init__(self, state: Path, job_uid: str) -> None:
+        self._path = state / FILE
+        self._job_uid = job_uid
+        self._last_task: TaskId | None = None
+        try:
+            state.mkdir(parents=True, exist_ok=True)
+            self._lock = (state / LOCK_FILE).open("ab")
+        except OSError as error:
+            raise CountUnusable(f"{state}: {error.strerror}; --state has to be a folder that can be written") from None
+        try:
+            # Two clients of one device would have two names, and could both be in one sum.
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._counts = _read_counts(self._path)
+        except BlockingIOError:
+            self.close()
+            raise CountUnusable(f"{state}: another client counts its participations here; stop that one") from None
+        except (OSError, ValueError) as error:
+            self.close()
+            fault = f"the count of participations cannot be read ({error})"
+            raise CountUnusable(f"{self._path}: {fault}; keep this device out of the job") from None
+
+    def remaining(self, bound: int) -> int:
+        return max(0, bound - self._counts.get(self._job_uid, 0))
+
+    def charge(self, task: TaskId, bound: int) -> bool:
+        """Counts a task, and returns whether the device may do it. Raises OSError, and then it may not."""
+        # A new session repeats the open task, for which the server takes one result from each name. A client that
+        # starts again has a new name, so this exception is not stored.
+        if task == self._last_task:
+            return True
+        if not self.remaining(bound):
+            return False
+        counts = self._counts | {self._job_uid: self._counts.get(self._job_uid, 0) + 1}
+        files.replace(self._path, json.dumps(counts).encode(), durable=True)
+        self._counts = counts
+        self._last_task = task
+        return True
+
+    def close(self) -> None:
+        self._lock.close()
+
+
+def _read_counts(path: Path) -> dict[str, int]:
+    """Raises OSError or ValueError."""
+    try:
+        counts = json.loads(path.read_bytes())
+    except FileNotFoundError:
+        return {}
+    if not isinstance(counts, dict) or not all(type(count) is int and count >= 0 for count in counts.values()):
+        raise ValueError("it is damaged")
+    return counts

@@ -1,0 +1,80 @@
+"""The engine under maxParticipations: it invites only devices with participations left, and says when they run out."""
+
+from __future__ import annotations
+
+import json
+
+from unit.rounds.play import Play, job, last
+from unit.rounds.test_pool import SMALL, phones, sent_away
+
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+from umbel.rounds.members.pool import PoolMembership
+
+NOISE = {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1, "maxParticipations": 2}
+
+
+def start(waiting: int = 100, **spec) -> Play:
+    rounds = {"updates": 3, "overSelection": 1.0, "gatherSeconds": 30}
+    bounded = job(0, pool={"name": "phones"}, rounds=rounds, privacy={**SMALL, "differentialPrivacy": NOISE}, **spec)
+    return Play(bounded, members=PoolMembership("phones", updates=3, waiting=waiting, rest=0, seed=7, now=1000.0))
+
+
+def join(play: Play, *numbers: int, left: int) -> None:
+    for name in phones(*numbers):
+        play.sessions[name] = play.sessions.get(name, 0) + 1
+        play.tell(ev.Joined(name, play.sessions[name], 10, participations_left=left))
+
+
+def test_a_pool_that_has_run_out_says_so_and_goes_on_with_new_devices() -> None:
+    play = start()
+    join(play, 1, 2, 3, left=1)
+    play.whole_round()
+    play.declare("phones/1")  # a new number of examples gives no participation back
+    assert not play.engine.view(play.now).warnings
+    play.wait(30)
+    view = play.engine.view(play.now)
+    assert view.message == "0 of 3 connected devices are eligible; a round needs 3"
+    assert "maxParticipations: a round needs 3 devices" in view.warnings["PoolTooSmall"]
+    join(play, 4, 5, 6, left=2)
+    assert sorted(last(play.done, do.OpenRound).cohort) == phones(4, 5, 6)
+    assert not play.engine.view(play.now).warnings
+    assert "phones/" not in json.dumps(play.engine.snapshot())
+
+
+def test_an_evaluation_waits_for_devices_with_participations_left() -> None:
+    play = start(metrics=[{"name": "accuracy", "min": 0, "max": 1}])
+    join(play, 1, 2, left=1)
+    join(play, 3, left=2)
+    play.whole_round()
+    join(play, 4, 5, left=2)
+    assert sorted(last(play.done, do.OpenEvaluation).cohort) == phones(3, 4, 5)
+
+
+def test_spent_devices_make_room_unless_they_owe_a_result() -> None:
+    play = start(waiting=3)
+    join(play, 1, 2, 3, 4, 5, 6, left=1)
+    join(play, 1, 7, left=0)  # the first has lost its connection during its last task
+    assert list(sent_away(play.done)) == phones(7)
+    play.whole_round()
+    assert sorted(sent_away(play.done)) == phones(1, 2, 3, 7)
+
+
+def test_neither_declines_nor_repeats_end_the_job() -> None:
+    """Without the bound, two rounds have a budget of three attempts."""
+    play = start()
+    for first in (1, 4):
+        join(play, first, first + 1, first + 2, left=1)
+        play.decline(f"phones/{first}", reason="DECLINE_BUDGET_SPENT")
+    join(play, 7, 8, 9, left=2)
+    play.whole_round()
+    play.whole_round()
+    assert play.reason == "AllRoundsCommitted"
+
+
+def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
+    play = start()
+    join(play, 1, 2, 3, left=1)
+    assert list(sent_away(play.decline("phones/1", reason="DECLINE_NOT_ELIGIBLE"))) == phones(1)
+    join(play, 1, 4, 5, left=1)
+    assert sorted(last(play.done, do.OpenRound).cohort) == phones(1, 4, 5)
