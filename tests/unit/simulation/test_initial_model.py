@@ -82,7 +82,7 @@ def test_a_job_without_rounds_keeps_its_one_row() -> None:
 
 def test_devices_of_a_pool_evaluate_it() -> None:
     job = make_job([2, 1], pool={"name": "phones"}, rounds={"total": 1, "updates": 100}, privacy={"minCohort": 100})
-    assert umbel.simulate(job, population=300).initial_metrics["loss"] == 2
+    assert umbel.simulate(job, population=300, dataset="{client}").initial_metrics["loss"] == 2
 
 
 def test_clients_that_train_alone_begin_with_it_too() -> None:
