@@ -18,7 +18,6 @@ from umbel.tensors.layout import FLOATS, Layout, Region, is_float
 
 NOT_FINITE = "NOT_FINITE"
 OUT_OF_RANGE = "OUT_OF_RANGE"
-LARGEST_BUFFER = math.inf
 INTEGER_BOUND = 2**53  # for the change of an integer, so that it is exact as a float64
 
 # Rounding never makes the float32 sum of squares of a block smaller than this part of the true one.
@@ -51,9 +50,14 @@ def examine(update: NDArray[np.uint8], layout: Layout, max_abs: float) -> ValueC
 
 def examine_block(values: NDArray[Any], region: Region, max_abs: float) -> tuple[float, str | None]:
     """Returns what a block adds to the square of the update's norm, and its fault."""
-    limit = max_abs if region.trained else LARGEST_BUFFER if region.dtype in FLOATS else INTEGER_BOUND
+    if region.trained:
+        limit = max_abs
+    elif region.dtype in FLOATS:
+        limit = math.inf  # a buffer, such as a variance, may have any finite value
+    else:
+        limit = INTEGER_BOUND
     with np.errstate(over="ignore", invalid="ignore"):
-        square, fault = _block(values, limit)
+        square, fault = _check_limit(values, limit)
     return square if region.trained else 0.0, fault
 
 
@@ -68,9 +72,9 @@ def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> 
             for start in range(0, region.count, BLOCK):
                 block = widened(values[:, start : start + BLOCK])
                 squares += np.vecdot(block, block)
-    harmless = ROUNDING * max_abs * max_abs
+    safe_square = ROUNDING * max_abs * max_abs
     return [
-        ValueCheck(math.sqrt(square), None) if square <= harmless else examine(updates[row], layout, max_abs)
+        ValueCheck(math.sqrt(square), None) if square <= safe_square else examine(updates[row], layout, max_abs)
         for row, square in enumerate(squares.tolist())
     ]
 
@@ -83,10 +87,11 @@ def widened(block: NDArray[Any]) -> NDArray[Any]:
 def is_finite(block: NDArray[Any]) -> bool:
     """Whether every value of a block is finite."""
     block = widened(block)
+    # The dot product is faster, but can overflow although every value is finite.
     return math.isfinite(np.dot(block, block)) or bool(np.isfinite(block).all())
 
 
-def _block(block: NDArray[np.generic], limit: float) -> tuple[float, str | None]:
+def _check_limit(block: NDArray[np.generic], limit: float) -> tuple[float, str | None]:
     """Returns (sum of squares, fault). For integers the sum is not needed and 0."""
     if not is_float(block.dtype):
         beyond = int(block.min()) < -limit or int(block.max()) > limit
@@ -99,5 +104,6 @@ def _block(block: NDArray[np.generic], limit: float) -> tuple[float, str | None]
         return square, NOT_FINITE
     if max(-float(block.min()), float(block.max())) > limit:
         return square, OUT_OF_RANGE
-    exact = block.astype(np.float64)
-    return float(np.dot(exact, exact)), None
+    # The values are valid, but so large that their squares may have overflowed in float32.
+    doubles = block.astype(np.float64)
+    return float(np.dot(doubles, doubles)), None

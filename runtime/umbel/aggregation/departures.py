@@ -12,7 +12,7 @@ LOSS_CAP = "lossCap"  # counts updates
 RESCALE_CAP = "rescaleCap"  # counts updates
 SITE_WEIGHT = "siteWeight"  # counts updates
 BUFFER_CLIP = "bufferClip"  # counts values
-ROUNDING = "rounding"  # is 1
+ROUNDING = "rounding"  # 1 for a round that it affects
 
 EXPLANATIONS = {
     STEP_CAP: (

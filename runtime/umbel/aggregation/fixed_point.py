@@ -2,6 +2,9 @@
 
 An integer is one word. A float64 is six signed limbs of 52 bits, each in a word, with the unit 2^-156. Limbs are added
 without carries, and the server joins them and rounds once. So a sum is exact and does not depend on the silos' order.
+
+Limbs are digits in base 2^52: three for the fraction, and three for the integer part. From the lowest on, 2.5 has the
+limbs (0, 0, 2^51, 2, 0, 0). An array has the lowest limbs of all its values first.
 """
 
 from __future__ import annotations
@@ -91,17 +94,17 @@ class Form:
 
 
 def _is_valid(entry: FormEntry) -> bool:
-    sizes = len(entry.shape) <= MAX_DIMENSIONS and all(
+    has_valid_shape = len(entry.shape) <= MAX_DIMENSIONS and all(
         type(size) is int and 0 <= size <= MAX_WORDS for size in entry.shape
     )
-    return isinstance(entry.name, str) and entry.type in (INTEGER, FLOAT) and sizes
+    return isinstance(entry.name, str) and entry.type in (INTEGER, FLOAT) and has_valid_shape
 
 
 def encode(answer: object, silos: int) -> tuple[Form, Words]:
     """Encodes one of ``silos`` answers that will be added. Raises Unencodable."""
     if not isinstance(answer, Mapping) or not all(isinstance(name, str) for name in answer):
         raise Unencodable("InvalidAnswer", "the answer", "is not a dict of numbers and arrays by name")
-    arrays = {name: _array(name, answer[name]) for name in sorted(answer)}
+    arrays = {name: _to_array(name, answer[name]) for name in sorted(answer)}
     form = Form(
         tuple(
             FormEntry(name, FLOAT if array.dtype.kind == "f" else INTEGER, array.shape)
@@ -119,7 +122,7 @@ def encode(answer: object, silos: int) -> tuple[Form, Words]:
         part = words[start : start + entry.words]
         values = arrays[entry.name].reshape(-1)
         if entry.type == FLOAT:
-            _split(entry.name, values, part.reshape(LIMBS, values.size))
+            _split_into_limbs(entry.name, values, part.reshape(LIMBS, values.size))
         elif values.size and max(int(values.max()), -int(values.min())) >= 2**63 // silos:
             raise Unencodable("OutOfRange", entry.name, "is too large for a sum in int64; use floats")
         else:
@@ -128,29 +131,30 @@ def encode(answer: object, silos: int) -> tuple[Form, Words]:
     return form, words.view(np.uint64)
 
 
-def _array(name: str, value: object) -> NDArray[Any]:
+def _to_array(name: str, value: object) -> NDArray[Any]:
     if isinstance(value, int) and abs(value) >= 2**63:
         raise Unencodable("OutOfRange", name, "is too large for a sum in int64; use floats")
     try:
         array = np.asarray(value)
     except (ValueError, TypeError):
-        array = np.asarray(None)
+        array = np.asarray(None)  # an array of objects, which is refused below
     if array.dtype.kind not in "biuf" or array.ndim > MAX_DIMENSIONS or np.ma.is_masked(value):
         raise Unencodable("InvalidAnswer", name, "is not a number or an array of numbers")
     return array
 
 
-def _split(name: str, values: NDArray[Any], limbs: NDArray[np.int64]) -> None:
+def _split_into_limbs(name: str, values: NDArray[Any], limbs: NDArray[np.int64]) -> None:
     rest = values.astype(np.float64)
     if not np.isfinite(rest).all():
         raise Unencodable("NotFinite", name, "holds NaN or infinity")
     if rest.size and np.abs(rest).max() >= LARGEST:
         raise Unencodable("OutOfRange", name, f"holds a magnitude above {LARGEST:.0e}; scale it down")
+    # Each step is exact, since the units are powers of two. What is left below the lowest unit is dropped.
     for limb in reversed(range(LIMBS)):
         unit = 2.0 ** (limb * LIMB_BITS - UNIT_BITS)
-        whole = np.trunc(rest / unit)
-        limbs[limb] = whole
-        rest -= whole * unit
+        digits = np.trunc(rest / unit)
+        limbs[limb] = digits
+        rest -= digits * unit
 
 
 def decode(form: Form, words: Words) -> dict[str, NDArray[Any]]:
@@ -160,14 +164,14 @@ def decode(form: Form, words: Words) -> dict[str, NDArray[Any]]:
     arrays = {}
     for entry in form.entries:
         part = signed[start : start + entry.words]
-        values = _join(part.reshape(LIMBS, entry.words // LIMBS)) if entry.type == FLOAT else part
+        values = _join_limbs(part.reshape(LIMBS, entry.words // LIMBS)) if entry.type == FLOAT else part
         arrays[entry.name] = values.reshape(entry.shape)
         start += entry.words
     return arrays
 
 
-def _join(limbs: NDArray[np.int64]) -> NDArray[Any]:
-    exact = np.zeros(limbs.shape[1], object)
+def _join_limbs(limbs: NDArray[np.int64]) -> NDArray[Any]:
+    exact = np.zeros(limbs.shape[1], object)  # of Python's integers, which cannot overflow
     for limb in range(LIMBS):
         if limbs[limb].any():
             exact += limbs[limb].astype(object) << (limb * LIMB_BITS)

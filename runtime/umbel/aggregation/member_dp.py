@@ -1,7 +1,7 @@
 """The server's part in differential privacy.
 
 For whole members (DP-FedAvg: McMahan 2018, arXiv 1710.06963) it clips each update, adds Gaussian noise to their sum,
-and divides by a fixed number. For either unit, it releases no metric without noise.
+and divides by a fixed number. Under DP-SGD the silos add the noise. In both cases no metric is released without noise.
 """
 
 from __future__ import annotations
@@ -34,12 +34,14 @@ def floors_of(job: FederatedJob) -> Floors:
     return Floors(job.spec.privacy.min_cohort, job.spec.privacy.min_examples)
 
 
-def unnoised(model: Layout) -> str:
+def explain_unprotected_buffer(model: Layout) -> str:
     """Returns why the server cannot add the noise for a model; empty if it can.
 
     DP-SGD accepts a model with buffers, because the adapter refuses a training that changes one.
     """
-    for region in (region for region in model.regions if not region.trained):
+    for region in model.regions:
+        if region.trained:
+            continue
         name = next(tensor.name for tensor in model.tensors if tensor.offset == region.start and tensor.count)
         remedy = "use GroupNorm in place of BatchNorm, and keep constants out of the model's state"
         return f"{NOISE}: the model's {name!r} is a buffer, which would leave the silos without noise; {remedy}"
@@ -74,7 +76,9 @@ class MemberNoise:
 
 def sum_noise(job: FederatedJob, noise: Noise | None) -> MemberNoise | None:
     """Returns the noise that the server adds to the sum of updates; None if there is none, or if the silos add it."""
-    return MemberNoise(noise, job.spec.rounds.updates or 0) if noise and not noise.terms.in_silos else None
+    if not noise or noise.terms.in_silos:
+        return None
+    return MemberNoise(noise, job.spec.rounds.updates or 0)
 
 
 @dataclass(frozen=True)
@@ -91,6 +95,7 @@ class NoisedMeans:
         return self.sums.layout
 
     def mean(self, index: int, start: int, stop: int) -> Floats:
+        # The noise is calibrated for the sum. All members have the same weight, so that is the mean times their number.
         total = self.sums.mean(index, start, stop) * self.sums.members
         total += deviation(self.noise) * self.noise.normal(stop - start, "update", self.round, index, start)
         total /= self.divisor
@@ -107,72 +112,83 @@ class NoisedReleaser(Releaser):
     def __init__(self, ranges: Mapping[str, Range], floors: Floors, noise: Noise) -> None:
         super().__init__(ranges, floors)
         self._noise = noise
-        self._widths = noise.metric_widths(ranges)
-        self._of_members = noise.terms.unit == "Member"
+        self._sigmas = noise.metric_widths(ranges)  # the noise's standard deviation, for each releasable metric
+        self._protects_members = noise.terms.unit == "Member"
 
     def reducer(self) -> Reducer:
-        if self._of_members:
-            return _EqualWeights({name: self._ranges[name] for name in self._widths})
-        return Reducer({name: (-math.inf, math.inf) for metric in self._widths for name in counts.names_of(metric)})
+        if self._protects_members:
+            return _EqualWeights({name: self._ranges[name] for name in self._sigmas})
+        return Reducer({name: (-math.inf, math.inf) for metric in self._sigmas for name in counts.names_of(metric)})
 
     def release(self, phase: str, version: int, reducer: Reducer) -> ReleasedMetrics:
-        shares = {} if self._of_members else _shares(self._widths, reducer)
-        reducer = reducer if self._of_members else _with_metrics(shares, reducer, self._ranges)
+        proportions = {}
+        if not self._protects_members:
+            proportions = _pool_proportions(self._sigmas, reducer)
+            reducer = _replace_counts_by_metrics(proportions, reducer, self._ranges)
+        # The usual thresholds decide which metrics may be released at all.
         released = super().release(phase, version, reducer)
         values = {}
         deviations = {}
-        for name in (name for name in released.values if not reducer.sums[name].cells):
-            sum_ = reducer.sums[name]
-            width = self._widths[name]
+        for name in released.values:
+            metric = reducer.sums[name]
+            if metric.cells:  # the counts of a pooled metric have no noise
+                continue
+            sigma = self._sigmas[name]
             (low, high) = self._ranges[name]
             if isinstance(reducer, _EqualWeights):
-                drawn = width * float(self._noise.normal(1, phase, version, name)[0])
-                value = (float(reducer.totals[name]) + drawn) / sum_.members
-                deviations[name] = width / sum_.members
+                noise = sigma * float(self._noise.normal(1, phase, version, name)[0])
+                value = (float(reducer.totals[name]) + noise) / metric.members
+                deviations[name] = sigma / metric.members
             else:
-                of_share = width * math.sqrt(sum_.members) / sum_.examples
-                if counts.is_only_noise(name, shares[name], of_share):
+                # Each silo has added its own noise to each count, so the variances add up.
+                proportion_sigma = sigma * math.sqrt(metric.members) / metric.examples
+                if counts.is_only_noise(name, proportions[name], proportion_sigma):
                     continue
                 value = released.values[name]
-                deviations[name] = (high - low) * counts.deviation_of(name, shares[name], of_share)
+                deviations[name] = (high - low) * counts.deviation_of(name, proportions[name], proportion_sigma)
             values[name] = min(max(value, low), high)
+        # How many values were not finite or not declared depends on the data, and has no noise.
         withheld = {
             reason: count for reason, count in released.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
         }
         return ReleasedMetrics(values, released.examples, withheld, noise=deviations)
 
 
-def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
-    """Returns each metric's pooled counts, divided by the number of units. A metric of which some silo has sent only a
-    part is left out."""
-    found = {}
+def _pool_proportions(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
+    """Returns each metric's pooled noisy counts (see `umbel.privacy.counts`), divided by the number of examples or
+    persons. A metric is left out if a silo has sent only some of its counts, or not as plain means."""
+    proportions = {}
     for metric in metrics:
         sums = [reducer.sums.get(name, MetricTotal()) for name in counts.names_of(metric)]
         if all(total.members and total.kinds == {""} and total.examples == sums[0].examples for total in sums):
-            found[metric] = np.array([float(total.total / total.examples) for total in sums])
-    return found
+            proportions[metric] = np.array([float(total.total / total.examples) for total in sums])
+    return proportions
 
 
-def _with_metrics(shares: Mapping[str, Floats], reducer: Reducer, ranges: Mapping[str, Range]) -> Reducer:
+def _replace_counts_by_metrics(
+    proportions: Mapping[str, Floats], reducer: Reducer, ranges: Mapping[str, Range]
+) -> Reducer:
     """Returns a reducer that has the metrics in place of their counts. Noise can leave a ratio undefined."""
     sums = {}
-    for metric, own in shares.items():
-        first = reducer.sums[counts.names_of(metric)[0]]
+    for metric in proportions:
+        first_count = reducer.sums[counts.names_of(metric)[0]]  # all counts have the same members and examples
         (low, high) = ranges[metric]
-        value = low + (high - low) * counts.value_of(metric, own)
+        value = low + (high - low) * counts.value_of(metric, proportions[metric])
         if math.isfinite(value):
-            sums[metric] = replace(first, total=first.examples * Fraction(value))
+            sums[metric] = replace(first_count, total=first_count.examples * Fraction(value))
     return replace(reducer, sums=sums)
 
 
 @dataclass
 class _EqualWeights(Reducer):
-    """A `Reducer` that also sums each metric with the same weight for every member."""
+    """A `Reducer` that also sums each metric with the same weight for every member. One member then moves the sum by
+    at most the metric's range, however many examples it has."""
 
     totals: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
-        """A metric of the pooled data counts by its value on the member's own, and NaN as the middle of the range."""
+        """A pooled metric, such as an AUC, counts with its value on the member's own data."""
+        # NaN counts as the middle of the range. If it were left out, the divisor would depend on the member's data.
         plain = {
             name: sum(self.ranges[name]) / 2 if math.isnan(value) else float(value)
             for name, value in values.items()

@@ -1,7 +1,10 @@
 """What a round of training broadcasts, and the layout of the replies that are summed.
 
 Under most strategies these are the model and an update. An algorithm may add vectors in either direction, with one
-value for each trained component. They come first, are padded to eight bytes, and are never encoded.
+value for each trained component. They come first, are padded to eight bytes, and are never compressed. Under SCAFFOLD:
+
+    broadcast   the server's control variate, and then the model (``down``)
+    reply       the change of the silo's control variate, and then its update (``up``)
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from umbel.tensors.layout import Layout, Region, Tensor
 Bytes = NDArray[np.uint8]
 Floats = NDArray[np.float64]
 
-ALGORITHMS = "algorithms"  # the feature in Hello of clients that run an algorithm's half
+ALGORITHMS = "algorithms"  # the feature in Hello of clients that run an algorithm's client-side logic
 BUFFER_VALUES = "buffer-values"  # the feature in Welcome of servers that take buffers as values
 
 
@@ -42,15 +45,16 @@ class Query:
 
     @cached_property
     def broadcast(self) -> Layout:
-        return self._behind(self.broadcasts, self.down)
+        return self._prepend_vectors(self.broadcasts, self.down)
 
     @cached_property
     def reply(self) -> Layout:
-        return self._behind(self.replies, self.up)
+        return self._prepend_vectors(self.replies, self.up)
 
     @cached_property
     def reply_vectors(self) -> Layout:
         """The layout of the part of a reply that comes before the update."""
+        # They are marked as trained here, so that an `Accumulator` sums them as it sums an update.
         return Layout(tuple(replace(t, buffer=False) for t in self.reply.tensors[: len(self.replies)]))
 
     @cached_property
@@ -59,25 +63,27 @@ class Query:
         return sum(region.count for region in trained(self.down))
 
     @cached_property
-    def places(self) -> Mapping[str, slice]:
+    def tensor_slices(self) -> Mapping[str, slice]:
         """Where each trained tensor lies in a vector, by its name."""
-        places = {}
+        slices = {}
         start = 0
         for region in trained(self.down):
             for tensor in self.down.tensors:
                 if (tensor.dtype, tensor.buffer) == (region.dtype, region.buffer):
-                    places[tensor.name] = slice(start, start + tensor.count)
+                    slices[tensor.name] = slice(start, start + tensor.count)
                     start += tensor.count
-        return places
+        return slices
 
     @cached_property
     def dtype(self) -> np.dtype[Any]:
         """The type in which vectors travel, and in which silos keep them."""
         return np.dtype("float64" if any(region.dtype == "float64" for region in trained(self.down)) else "float32")
 
-    def _behind(self, names: tuple[str, ...], layout: Layout) -> Layout:
+    def _prepend_vectors(self, names: tuple[str, ...], layout: Layout) -> Layout:
+        # An odd number of float32 values gets one more, so that what follows is aligned to eight bytes.
         count = self.size + self.size % (8 // self.dtype.itemsize)
         length = count * self.dtype.itemsize
+        # As buffers, the vectors pass through a codec unchanged.
         vectors = [Tensor(name, self.dtype.name, (count,), n * length, buffer=True) for n, name in enumerate(names)]
         moved = [replace(t, offset=t.offset + len(names) * length) for t in layout.tensors]
         return Layout((*vectors, *moved)) if names else layout
@@ -106,10 +112,14 @@ def trained(layout: Layout) -> list[Region]:
 def vector_of(layout: Layout, flat: Bytes) -> Floats:
     """Returns a copy of the trained components. A model and an update have them in the same order."""
     parts = [region.of(flat).astype(np.float64) for region in trained(layout)]
-    return parts[0] if len(parts) == 1 else np.concatenate([np.zeros((*flat.shape[:-1], 0)), *parts], axis=-1)
+    if len(parts) == 1:
+        return parts[0]
+    empty = np.zeros((*flat.shape[:-1], 0))  # the result for a model that has only buffers
+    return np.concatenate([empty, *parts], axis=-1)
 
 
 def put_vector(layout: Layout, flat: Bytes, vector: NDArray[Any]) -> None:
+    """Writes the trained components into ``flat``. This is the inverse of `vector_of`."""
     start = 0
     for region in trained(layout):
         region.of(flat)[...] = vector[..., start : start + region.count]

@@ -1,4 +1,4 @@
-"""Aggregates the updates of one attempt after the other.
+"""Sums the updates of an attempt as they arrive, and computes the next model from the sum.
 
 Strategies differ in how they weight updates and in what they do with the mean. The sum in between is the same for all
 of them, so it is here, and no strategy has to get it right again. This module checks that a strategy keeps to the
@@ -31,7 +31,7 @@ from umbel.common.values import value
 from umbel.tensors.layout import Layout
 
 SLACK = 1 + 1e-9  # for rounding errors in the bounds that a strategy computes
-LARGEST_SUM = 1e200  # for one update's scalar, so that the sum of all fits into a float64
+MAX_SCALAR = 1e200  # for one update's scalar, so that the sum of all fits into a float64
 WIDE_SCALES = 32.0  # if a strategy's scales can be larger, ordinary updates fill too little of the sum's range
 
 
@@ -77,9 +77,10 @@ class SumNoise(Protocol):
 class RoundAggregation:
     """The sum of one round's updates, from which the strategy makes the next model.
 
-    It uses the same memory for all rounds, and is not thread-safe. ``largest_rescale``: the largest factor for partial
-    updates, at least 1. ``may_refine``: the sum may use finer steps than the cohort alone calls for. Under secure
-    aggregation the protocol fixes the steps. ``sums``: an accumulator to use in place of the usual one.
+    It uses the same memory for all rounds, and is not thread-safe. ``down``, ``up``: the layouts of the model and of an
+    update. ``largest_rescale``: the largest factor for partial updates, at least 1. ``may_refine``: a strategy with
+    large scales makes a round fine (see `accumulator`), as very unequal weights do. The protocol of secure aggregation
+    does not allow that. ``sums``: an accumulator to use in place of the usual one.
     """
 
     def __init__(
@@ -96,7 +97,7 @@ class RoundAggregation:
     ) -> None:
         self._may_refine = may_refine
         self._departures: Counter[str] = Counter()
-        self._step = 0.0  # at least the size of the sum's steps, if the strategy's scales make them coarse
+        self._rounding_step = 0.0  # a bound on the accumulator's steps; 0 unless the strategy's scales enlarge them
         self._noise = noise
         self._start = RoundStart(0, 0, 0, 0.0)
         self.strategy = strategy
@@ -107,7 +108,7 @@ class RoundAggregation:
             SingleUpdates(up, strategy) if isinstance(strategy, SingleUpdateStrategy) else Accumulator(up)
         )
         self.only_masters = False  # see `next_model`
-        self._sums: dict[str, Fraction] = defaultdict(Fraction)  # without rounding: the same in any order
+        self._sums: dict[str, Fraction] = defaultdict(Fraction)  # of `Admission.sums`, exact in any order
         self._examples = 0
 
     def open(self, start: RoundStart) -> None:
@@ -119,7 +120,8 @@ class RoundAggregation:
         scale = self.strategy.scale_bound()
         fine = start.unequal or (self._may_refine and scale > WIDE_SCALES)
         self.accumulator.reset(weight_bound=self.strategy.weight_bound(), trained_bound=self._bound * scale, fine=fine)
-        self._step = self._bound * scale * 2.0 ** (-82 if fine else -50) if scale > 1 else 0.0
+        # A step is 2^−51 of the bound's next power of two, so below 2^−50 of the bound. Residuals add 32 bits.
+        self._rounding_step = self._bound * scale * 2.0 ** (-82 if fine else -50) if scale > 1 else 0.0
 
     def admit(self, facts: UpdateFacts, rescale: float = 1.0, examples: int | None = None) -> AdmittedUpdate:
         """Ask the strategy how an update enters the sum. Nothing changes. ``rescale``: factor for partial work.
@@ -128,9 +130,10 @@ class RoundAggregation:
         Call it before the update is counted. If an update counted without being in the sum, a model could be released
         that comes from fewer silos than ``minCohort``. Raises StrategyError if the strategy refuses the update.
         """
+        # Differential privacy clips the update's norm, by way of the factor with which it is added.
         if self._noise is not None and facts.norm * rescale > self._noise.clip:
             rescale = self._noise.clip / facts.norm
-        return AdmittedUpdate(examples or facts.examples, rescale, self._admission(facts, rescale))
+        return AdmittedUpdate(examples or facts.examples, rescale, self._ask_strategy(facts, rescale))
 
     def fold(self, update: NDArray[np.uint8], admitted: AdmittedUpdate) -> None:
         """Add an update that has passed the checks, and overwrite its bytes.
@@ -145,7 +148,7 @@ class RoundAggregation:
             raise
         self.accumulator.fold(update, admission.weight, admission.scale * admitted.rescale, wipe=True)
         self._examples += admitted.examples
-        self._count(admission)
+        self._record_admission(admission)
 
     def keep(self, update: SpooledUpdate, admitted: AdmittedUpdate) -> None:
         """Like `fold`, for an update that stays in the spool until the round closes."""
@@ -158,53 +161,54 @@ class RoundAggregation:
             raise
         self.accumulator.keep(update, admission.weight, admission.scale * admitted.rescale)
         self._examples += admitted.examples
-        self._count(admission)
+        self._record_admission(admission)
 
     def fold_rows(self, updates: NDArray[np.uint8], admitted: Sequence[AdmittedUpdate]) -> None:
         """Add many small updates, one in each row, without overwriting them. Raises StrategyError like `fold`."""
         admissions = [update.admission for update in admitted]
         weights = np.array([admission.weight for admission in admissions])
         if not (weights > 0).all():
-            self._check_weight(float(weights.min()))
+            self._check_weight(float(weights.min()))  # raises, and names that weight
         self._check_weight(float(weights.sum()))
         scales = np.array([update.admission.scale * update.rescale for update in admitted])
         self.accumulator.fold_rows(updates, weights, scales)
         self._examples += sum(update.examples for update in admitted)
         for admission in admissions:
             if admission.sums or admission.departure:
-                self._count(admission)
+                self._record_admission(admission)
 
-    def _count(self, admission: Admission) -> None:
+    def _record_admission(self, admission: Admission) -> None:
         for name, number in admission.sums.items():
             self._sums[name] += Fraction(number)
         if admission.departure:
             self._departures[admission.departure] += 1
 
     def load(self, words: NDArray[np.int64], weights: Floats, examples: int, sums: Mapping[str, Fraction]) -> bool:
-        """Takes a sum of updates that the silos have admitted and encoded. False: it is out of range."""
+        """Takes the unmasked sum of secure aggregation, in place of `fold`. Returns False if it is out of range."""
         assert isinstance(self.accumulator, Accumulator), "the manifest refuses the others"
         self._examples = examples
         self._sums.update(sums)
-        in_range = all(abs(total) <= LARGEST_SUM * len(weights) for total in sums.values())
+        in_range = all(abs(total) <= MAX_SCALAR * len(weights) for total in sums.values())
         return in_range and self.accumulator.load(words, weights) is not None
 
-    def _admission(self, facts: UpdateFacts, rescale: float) -> Admission:
+    def _ask_strategy(self, facts: UpdateFacts, rescale: float) -> Admission:
         """Ask the strategy how the update enters the sum, and check its bounds, without which the sum is not exact."""
         admission = self.strategy.admit(facts if rescale == 1.0 else replace(facts, norm=facts.norm * rescale))
+        # The comparisons are negated, so that NaN fails them too.
         if not abs(admission.scale) <= self.strategy.scale_bound() * SLACK:
-            raise self._fault(f"scale {admission.scale} is beyond scale_bound")
+            raise self._make_error(f"scale {admission.scale} is beyond scale_bound")
         if not 0 <= rescale <= self._largest_rescale * SLACK:
-            raise self._fault(f"an update is rescaled by {rescale}, beyond spec.rounds.rescaleCap")
-        if admission.sums and not all(abs(number) <= LARGEST_SUM for number in admission.sums.values()):
-            raise self._fault("a scalar of this update is not a usable number")
+            raise self._make_error(f"an update is rescaled by {rescale}, beyond spec.rounds.rescaleCap")
+        if admission.sums and not all(abs(number) <= MAX_SCALAR for number in admission.sums.values()):
+            raise self._make_error("a scalar of this update is not a usable number")
         return admission
 
     def _check_weight(self, weight: float) -> None:
         bound = self.strategy.weight_bound() * SLACK
         if not weight > 0 or not self.accumulator.weight + weight <= bound:
-            raise self._fault(f"weight {weight} is not above 0 and within weight_bound")
+            raise self._make_error(f"weight {weight} is not above 0 and within weight_bound")
 
-    def _fault(self, text: str) -> StrategyError:
+    def _make_error(self, text: str) -> StrategyError:
         return StrategyError(f"{type(self.strategy).__name__}: {text}")
 
     def finish(
@@ -224,22 +228,24 @@ class RoundAggregation:
         if self._noise is not None:
             assert isinstance(accumulator, Accumulator), "the manifest refuses the others"
             means = self._noise.means(accumulator, self._start)
-        applied = next_model(
+        step = next_model(
             model, self._down, means, self.strategy, aggregate, out, masters or {}, only_masters=self.only_masters
         )
         self._sums.clear()
         if isinstance(accumulator, SingleUpdates):
             self._departures[BUFFER_CLIP] = accumulator.clipped
             accumulator.clear()
-        elif self._step:
-            self._departures[ROUNDING] = int(applied.norm < 100 * self._rounding_error(aggregate))
-        departures = dict(+self._departures)
-        return RoundResult(applied.finite, aggregate.members, self._examples, applied.norm, applied.changed, departures)
+        elif self._rounding_step:
+            # Report a rounding error of more than 1 % of the mean update.
+            self._departures[ROUNDING] = int(step.norm < 100 * self._estimate_rounding_error(aggregate))
+        departures = {kind: count for kind, count in self._departures.items() if count > 0}
+        return RoundResult(step.finite, aggregate.members, self._examples, step.norm, step.changed, departures)
 
-    def _rounding_error(self, aggregate: Aggregate) -> float:
+    def _estimate_rounding_error(self, aggregate: Aggregate) -> float:
         """Returns the expected 2-norm of the mean update's rounding error. Each product is off by up to half a step."""
         products = aggregate.members * sum(region.count for region in self._down.regions if region.trained)
-        return self._step * math.sqrt(products / 12) * self.strategy.weight_bound() / aggregate.weight
+        # A uniform error has the variance step² / 12. The last factor turns the sum into the mean.
+        return self._rounding_step * math.sqrt(products / 12) * self.strategy.weight_bound() / aggregate.weight
 
     def discard(self) -> None:
         """Delete the sums of an abandoned attempt."""

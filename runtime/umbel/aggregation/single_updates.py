@@ -1,4 +1,7 @@
-"""Keeps the updates of a round until it closes, for strategies that look at single ones. Then they are overwritten."""
+"""Keeps the updates of a round until it closes, and then overwrites them.
+
+Robust strategies, such as the median and Krum, need each update and not only their sum.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +23,14 @@ class SingleUpdateStrategy(Strategy):
     """A strategy that combines the updates itself. Its `step` gets the result in place of their mean."""
 
     def select(self, updates: SingleUpdates) -> list[int]:
-        """Returns the rows that `combine` gets."""
+        """Returns the indices of the updates that `combine` gets."""
         return list(range(updates.members))
 
     def outliers(self) -> int:
-        """Returns how many updates may be faulty although `select` has not looked at their buffers. The combined
-        buffers are clipped to the range that is left without so many of the smallest and of the largest values."""
+        """Returns how many updates may have faulty buffers, for a strategy whose `select` does not look at buffers.
+
+        With 1, and the values 2, 3, 5 and 900 from four silos, the combined buffer is clipped to the range from 3 to 5.
+        """
         return 0
 
     @abstractmethod
@@ -56,7 +61,7 @@ class SingleUpdates:
     def __init__(self, layout: Layout, strategy: SingleUpdateStrategy) -> None:
         self.layout = layout
         self._strategy = strategy
-        self._kept: list[Bytes] = []  # in batches, with one row for each update
+        self._batches: list[Bytes] = []  # with one row for each update
         self._scales: list[float] = []
         self._selected: list[int] | None = None
         self.clipped = 0
@@ -73,9 +78,9 @@ class SingleUpdates:
         self.clear()
 
     def clear(self) -> None:
-        for updates in self._kept:
+        for updates in self._batches:
             updates[:] = 0
-        self._kept = []
+        self._batches = []
         self._scales = []
         self._selected = None
         self.clipped = 0
@@ -86,24 +91,27 @@ class SingleUpdates:
             update[:] = 0
 
     def fold_rows(self, updates: Bytes, weights: Floats, scales: Floats) -> None:
-        self._kept.append(self.layout.rows(len(updates)))
-        self._kept[-1][:] = updates
+        batch = self.layout.rows(len(updates))
+        batch[:] = updates
+        self._batches.append(batch)
         self._scales += scales.tolist()
 
     def mean(self, index: int, start: int, stop: int) -> Floats:
+        """Returns what the strategy combines for the components ``start:stop`` of the region ``index``."""
         if self._selected is None:
             self._selected = self._strategy.select(self)
-        every = self._values(index, start, stop)
-        values = every[self._selected]
+        all_values = self._read_block(index, start, stop)
+        values = all_values[self._selected]
         combined = self._strategy.combine(values)
         if self.layout.regions[index].trained:
             return combined
         combined = np.clip(combined, values.min(axis=0), values.max(axis=0))  # rounding may leave this range
+        # At least one value has to remain between the outliers at both ends.
         outliers = min(self._strategy.outliers(), (self.members - 1) // 2)
         if not outliers:
             return np.asarray(combined)
-        every.sort(axis=0)
-        clipped = np.clip(combined, every[outliers], every[-1 - outliers])
+        all_values.sort(axis=0)
+        clipped = np.clip(combined, all_values[outliers], all_values[-1 - outliers])
         self.clipped += int(np.count_nonzero(clipped != combined))
         return np.asarray(clipped)
 
@@ -111,13 +119,14 @@ class SingleUpdates:
         for index, region in enumerate(self.layout.regions):
             if region.trained:
                 for start in range(0, region.count, BLOCK):
-                    yield self._values(index, start, min(start + BLOCK, region.count))
+                    yield self._read_block(index, start, min(start + BLOCK, region.count))
 
     def digests(self) -> list[bytes]:
         """Returns a key for each update that does not depend on the order of arrival."""
-        return [xxhash.xxh3_128(row).digest() for updates in self._kept for row in updates]
+        return [xxhash.xxh3_128(row).digest() for updates in self._batches for row in updates]
 
-    def _values(self, index: int, start: int, stop: int) -> Floats:
+    def _read_block(self, index: int, start: int, stop: int) -> Floats:
+        """Returns a copy with one row for each update, in which trained components are scaled."""
         region = self.layout.regions[index]
-        found = np.concatenate([region.of_rows(updates)[:, start:stop].astype(np.float64) for updates in self._kept])
-        return found * np.array(self._scales)[:, np.newaxis] if region.trained else found
+        values = np.concatenate([region.of_rows(batch)[:, start:stop].astype(np.float64) for batch in self._batches])
+        return values * np.array(self._scales)[:, np.newaxis] if region.trained else values

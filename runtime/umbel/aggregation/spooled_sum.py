@@ -1,4 +1,4 @@
-"""Computes the mean of updates that are not in memory, one block at a time.
+"""Computes the mean of updates that lie in encrypted files (the spool), one block at a time.
 
 Nothing is added while the round is open. When `next_model` asks for a block of the mean, that block of every update is
 read and summed with the arithmetic of `Accumulator`. Each component is summed by itself there, so the bits are the
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from fractions import Fraction
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import numpy as np
 
@@ -56,49 +56,60 @@ def examine_spooled(update: SpooledUpdate, layout: Layout, max_abs: float) -> Va
         scratch.fill(0)
 
 
+class _WeightedUpdate(NamedTuple):
+    """A spooled update with the ``factor`` for its trained components, and the integer weight of its buffers."""
+
+    update: SpooledUpdate
+    factor: float
+    buffer_weights: Integers
+
+
 class SpooledSum(Accumulator):
     """An accumulator with memory for one block of each region. It gets updates by `keep`, and owns them until `clear`
     or `reset`. The mean can be read once, in the layout's order."""
 
     def __init__(self, layout: Layout) -> None:
+        # The base class allocates its sums by a layout in which each region is cut down to one block.
         blocks = ((str(part.start), part.dtype, (min(BLOCK, part.count),), part.buffer) for part in layout.regions)
         super().__init__(Layout.build(blocks))
         self.layout = layout
-        self._terms: list[tuple[SpooledUpdate, float, Integers]] = []  # with its factor and its integer weight
-        self._scratch = np.zeros(BLOCK)
+        self._updates: list[_WeightedUpdate] = []
+        self._read_buffer = np.zeros(BLOCK)
         self._position = 0  # of the next byte in each update
 
     def keep(self, update: SpooledUpdate, weight: float, scale: float) -> None:
         """Counts an update like `fold`, but does not read it yet."""
         update.rewind()
-        self._terms.append((update, weight / self._weight_bound * scale, self._count_weights(np.array([weight]))))
+        factor = weight / self._weight_bound * scale
+        self._updates.append(_WeightedUpdate(update, factor, self._add_integer_weights(np.array([weight]))))
         self.members += 1
         self._weight += Fraction(weight)
 
     def mean(self, index: int, start: int, stop: int) -> Floats:
-        """Raises SpoolError."""
+        """Reads the next block of every update, and returns their mean. Raises SpoolError."""
         region = self.layout.regions[index]
         block = slice(0, stop - start)
-        values = self._scratch.view(region.dtype)[block]
+        values = self._read_buffer.view(region.dtype)[block]
         if region.start + start * values.itemsize != self._position:
             raise AssertionError("the mean of spooled updates is read once, in order")
         self._position += values.nbytes
-        rests = self._rests[index][block] if self._fine and region.trained else None
+        residuals = self._residuals[index][block] if self._fine and region.trained else None
+        # The sums still hold the previous block. Those of trained components are overwritten by the first update.
         if not region.trained:
-            self._values[index].clear()
-        for number, (update, factor, whole) in enumerate(self._terms):
+            self._buffer_sums[index].clear()
+        for row, (update, factor, buffer_weights) in enumerate(self._updates):
             update.read_into(values.view(np.uint8))
             if region.trained:
-                self._add(values, factor, self._sums[index][block], rests, self._both, overwrite=number == 0)
+                self._add_block(values, factor, self._sums[index][block], residuals, self._scratch, overwrite=row == 0)
             else:
-                self._values[index].add(values[np.newaxis], whole, block)
+                self._buffer_sums[index].add(values[np.newaxis], buffer_weights, block)
         return super().mean(index, 0, block.stop)
 
-    def _forget(self) -> None:
-        for update, _, _ in self._terms:
-            update.erase()
-        self._terms = []
+    def _forget_updates(self) -> None:
+        for weighted in self._updates:
+            weighted.update.erase()
+        self._updates = []
         self._position = 0
+        self._read_buffer[:] = 0.0
         self._scratch[:] = 0.0
-        self._both[:] = 0.0
-        super()._forget()
+        super()._forget_updates()

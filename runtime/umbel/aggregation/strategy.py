@@ -20,7 +20,7 @@ from umbel.errors import UmbelError
 
 Floats = NDArray[np.float64]
 
-ALIKE = 64  # if a member has this many times fewer examples than the mean, the sum needs finer steps
+MAX_IMBALANCE = 64  # if a member has this many times fewer examples than the mean, the sum needs finer steps
 
 
 class StrategyError(UmbelError, ValueError):
@@ -56,7 +56,8 @@ class RoundStart:
 
     @property
     def unequal(self) -> bool:
-        return self.examples > ALIKE * self.members * self.fewest
+        """Whether the smallest member has so little weight that the sum needs finer steps."""
+        return self.examples > MAX_IMBALANCE * self.members * self.fewest
 
 
 @value

@@ -92,7 +92,7 @@ class SiloHalf:
 
     @property
     def tensors(self) -> Mapping[str, slice]:
-        return dict(self._query.places)
+        return dict(self._query.tensor_slices)
 
     @cached_property
     def received(self) -> Mapping[str, Floats]:

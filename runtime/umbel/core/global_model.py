@@ -289,7 +289,7 @@ class GlobalModel:
         scalars = {name: float(total / Fraction(sums.weight)) for name, total in self._scalar_sums.items()}
         model = vector_of(query.down, self.model)
         update = trained_mean(sums)
-        return Total(model, update, replies, sums.members, population, self._round, dict(query.places), scalars)
+        return Total(model, update, replies, sums.members, population, self._round, dict(query.tensor_slices), scalars)
 
 
 def master_dtype(dtype: str) -> np.dtype[Any]:

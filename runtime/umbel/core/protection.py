@@ -3,7 +3,7 @@ cannot know."""
 
 from __future__ import annotations
 
-from umbel.aggregation.member_dp import unnoised
+from umbel.aggregation.member_dp import explain_unprotected_buffer
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.strategy import Strategy, StrategyError
 from umbel.algorithms import BUILT_IN
@@ -53,6 +53,6 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
         fault = f"{name} has client-side logic, which is incompatible with {NOISE}"
         raise StrategyError(f"spec.strategy.name: {fault}; use a strategy that runs only at the server")
     if privacy.differential_privacy.unit == "Member":
-        fault = unnoised(model)
+        fault = explain_unprotected_buffer(model)
         if fault:
             raise StrategyError(fault)

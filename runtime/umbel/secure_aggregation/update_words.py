@@ -23,12 +23,12 @@ from numpy.typing import NDArray
 
 from umbel import algorithms
 from umbel.aggregation import checks
-from umbel.aggregation.accumulator import BLOCK, REST_BITS, Accumulator
+from umbel.aggregation.accumulator import BLOCK, RESIDUAL_BITS, Accumulator
 from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.query import Query
 from umbel.aggregation.round import RoundAggregation
 from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, UpdateFacts, weighted
-from umbel.aggregation.value_sum import BITS, positions_of
+from umbel.aggregation.value_sum import DIGIT_BITS, digit_positions
 from umbel.privacy.terms import JobTerms
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import scale_of_update
@@ -69,7 +69,7 @@ def make_round_start(context: pb.SumContext, weights: Mapping[str, int] | None) 
 
 def count_words(query: Query, strategy: Strategy, *, fine: bool) -> int:
     """Returns the number of words in a masked update, with the checksum."""
-    values = sum(Accumulator.words_in(layout, fine=fine) for layout in _layouts(query))
+    values = sum(Accumulator.count_words(layout, fine=fine) for layout in _layouts(query))
     return values + COUNTS + exact.LIMBS * len(strategy.summed) + 1
 
 
@@ -90,10 +90,10 @@ def locate_long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list
         for region in layout.regions:
             if region.trained:
                 limbs = 2 if fine else 1
-                bits = REST_BITS
+                bits = RESIDUAL_BITS
             else:
-                limbs = len(positions_of(region.dtype))
-                bits = BITS
+                limbs = len(digit_positions(region.dtype))
+                bits = DIGIT_BITS
             if limbs > 1:
                 runs.append(LongNumbers(start, region.count, limbs, bits, LimbOrder.HIGHEST_FIRST))
             start += region.count * limbs

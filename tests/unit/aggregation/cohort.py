@@ -22,7 +22,7 @@ Arrays = dict[str, NDArray[Any]]
 
 @dataclass(frozen=True)
 class Sent:
-    """One silo's update. ``arrays``: its tensors by name."""
+    """One silo's update. ``arrays``: its tensors by name. ``done``, ``planned``: its steps."""
 
     arrays: Arrays
     examples: int = 1
@@ -38,7 +38,8 @@ def built_in(name: str, **parameters: float) -> Strategy:
 
 
 class Server:
-    """One model with one strategy. ``max_abs`` is 1 by default, for which the sum is most exact."""
+    """One model with one strategy. ``max_abs`` is 1 by default, for which the sum is most exact. ``cap``: the
+    largest factor for a partial update."""
 
     def __init__(
         self, strategy: Strategy, arrays: Arrays, buffers: Sequence[str] = (), *, max_abs: float = 1.0, cap: float = 1.0

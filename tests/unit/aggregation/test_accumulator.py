@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fractions import Fraction
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 from numpy.typing import NDArray
 
-from umbel.aggregation.accumulator import BLOCK, Accumulator, magic
+from umbel.aggregation.accumulator import BLOCK, Accumulator, rounding_offset
 from umbel.common import cores
 from umbel.tensors.layout import Layout
 
@@ -30,6 +30,12 @@ MAX_ABS = 1024.0
 Bytes = NDArray[np.uint8]
 
 
+class Term(NamedTuple):
+    update: Bytes
+    weight: float = 1.0
+    scale: float = 1.0
+
+
 def update(**values: Any) -> Bytes:
     buffer = LAYOUT.empty()
     views = LAYOUT.views(buffer)
@@ -40,6 +46,7 @@ def update(**values: Any) -> Bytes:
 
 @st.composite
 def updates(draw: st.DrawFn) -> Bytes:
+    # Besides any values: the ends of the range, and some that are smaller than one step of the sum.
     wide = st.floats(-MAX_ABS, MAX_ABS) | st.sampled_from([MAX_ABS, -MAX_ABS, 2.0**-43, -(3 * 2.0**-44)])
     narrow = st.floats(-MAX_ABS, MAX_ABS, width=32)
     return update(
@@ -54,9 +61,7 @@ def weights() -> st.SearchStrategy[float]:
     return st.integers(1, 10**9).map(float) | st.floats(1e-3, 1e3)
 
 
-def summed(
-    folded: list[tuple[Bytes, float, float]], bound: float, *, into: Accumulator | None = None
-) -> dict[str, NDArray[np.float64]]:
+def summed(folded: list[Term], bound: float, *, into: Accumulator | None = None) -> dict[str, NDArray[np.float64]]:
     accumulator = into or Accumulator(LAYOUT)
     accumulator.reset(weight_bound=bound, trained_bound=MAX_ABS)
     for buffer, weight, scale in folded:
@@ -65,35 +70,35 @@ def summed(
     return {name: accumulator.mean(index, 0, SIZE).copy() for index, name in enumerate(names)}
 
 
-def image(means: dict[str, NDArray[np.float64]]) -> bytes:
+def to_bytes(means: dict[str, NDArray[np.float64]]) -> bytes:
     return b"".join(array.tobytes() for array in means.values())
 
 
-folds = st.lists(st.tuples(updates(), weights(), st.floats(-1, 1)), min_size=1, max_size=8)
+folds = st.lists(st.builds(Term, updates(), weights(), st.floats(-1, 1)), min_size=1, max_size=8)
 
 
 @given(folds, st.randoms(use_true_random=False), st.floats(1, 100))
-def test_no_order_changes_a_bit(folded: list[tuple[Bytes, float, float]], random: Any, headroom: float) -> None:
+def test_no_order_changes_a_bit(folded: list[Term], random: Any, headroom: float) -> None:
     bound = sum(weight for _, weight, _ in folded) * headroom
-    first = image(summed(folded, bound))
+    first = to_bytes(summed(folded, bound))
     random.shuffle(folded)
-    assert image(summed(folded, bound)) == first
+    assert to_bytes(summed(folded, bound)) == first
 
 
 def test_no_order_changes_a_bit_if_one_member_has_nearly_all_the_weight() -> None:
     rng = np.random.default_rng(4)
     scales = np.array([-MAX_ABS] + [float(v) for v in rng.uniform(-MAX_ABS, MAX_ABS, 30)])
     shares = [1e6] + [float(w) for w in rng.uniform(0.1, 2.0, 30)]
-    folded = [(update(scale=s, weight=s), w, 1.0) for s, w in zip(scales, shares, strict=True)]
-    images = set()
+    folded = [Term(update(scale=value, weight=value), share) for value, share in zip(scales, shares, strict=True)]
+    results = set()
     for _ in range(20):
         rng.shuffle(folded)
-        images.add(image(summed(folded, sum(shares))))
-    assert len(images) == 1
+        results.add(to_bytes(summed(folded, sum(shares))))
+    assert len(results) == 1
 
 
 @given(folds)
-def test_the_error_of_the_mean_is_at_most_one_rounding_step(folded: list[tuple[Bytes, float, float]]) -> None:
+def test_the_error_of_the_mean_is_at_most_one_rounding_step(folded: list[Term]) -> None:
     bound = sum(weight for _, weight, _ in folded)
     means = summed(folded, bound)
     for name, limit in {"weight": MAX_ABS, "scale": MAX_ABS, "mean": 1e6, "count": 1e12}.items():
@@ -109,21 +114,22 @@ def test_the_error_of_the_mean_is_at_most_one_rounding_step(folded: list[tuple[B
 
 def test_a_float32_component_is_multiplied_in_float64() -> None:
     value = np.float32(0.1)
-    means = summed([(update(weight=value), 1.0, 1.0), (update(weight=0.0), 2.0, 1.0)], 3.0)
+    means = summed([Term(update(weight=value), weight=1.0), Term(update(weight=0.0), weight=2.0)], bound=3.0)
     np.testing.assert_allclose(means["weight"], float(value) / 3, rtol=0, atol=1e-12)
 
 
 @given(updates(), updates(), st.integers(1, 20))
 def test_a_weight_of_w_equals_w_copies(one: Bytes, other: Bytes, copies: int) -> None:
-    once = summed([(one, float(copies), 1.0), (other, 3.0, 1.0)], copies + 3.0)
-    often = summed([(one, 1.0, 1.0)] * copies + [(other, 3.0, 1.0)], copies + 3.0)
+    once = summed([Term(one, weight=float(copies)), Term(other, weight=3.0)], bound=copies + 3.0)
+    often = summed([Term(one, weight=1.0)] * copies + [Term(other, weight=3.0)], bound=copies + 3.0)
     for name, limit in {"weight": MAX_ABS, "scale": MAX_ABS, "mean": 1e6, "count": 1e12}.items():
         np.testing.assert_allclose(once[name], often[name], rtol=0, atol=1e-9 * limit)
 
 
 @given(st.floats(1e-9, 1e18), st.floats(-1, 1))
 def test_the_offset_rounds_to_a_whole_number_of_steps_whatever_the_sign(bound: float, part: float) -> None:
-    value, offset = part * bound, magic(bound)
+    value = part * bound
+    offset = rounding_offset(bound)
     pattern = np.array([value + offset]).view(np.int64)[0] - np.array([offset]).view(np.int64)[0]
     step = offset / 1.5 * 2.0**-52
     assert int(pattern) == round(Fraction(value) / Fraction(step))
@@ -131,7 +137,7 @@ def test_the_offset_rounds_to_a_whole_number_of_steps_whatever_the_sign(bound: f
 
 
 def test_scale_is_for_trained_components_only() -> None:
-    means = summed([(update(weight=8.0, scale=8.0, mean=8.0, count=8), 1.0, 0.5)], 1.0)
+    means = summed([Term(update(weight=8.0, scale=8.0, mean=8.0, count=8), scale=0.5)], bound=1.0)
     assert {name: float(array[0]) for name, array in means.items()} == {
         "weight": 4.0,
         "scale": 4.0,
@@ -141,13 +147,11 @@ def test_scale_is_for_trained_components_only() -> None:
 
 
 @given(folds, folds)
-def test_reused_memory_gives_the_same_sum(
-    before: list[tuple[Bytes, float, float]], folded: list[tuple[Bytes, float, float]]
-) -> None:
+def test_reused_memory_gives_the_same_sum(before: list[Term], folded: list[Term]) -> None:
     bound = sum(weight for _, weight, _ in folded)
     used = Accumulator(LAYOUT)
     summed(before, sum(weight for _, weight, _ in before), into=used)
-    assert image(summed(folded, bound, into=used)) == image(summed(folded, bound))
+    assert to_bytes(summed(folded, bound, into=used)) == to_bytes(summed(folded, bound))
 
 
 def test_a_folded_update_and_its_products_are_overwritten_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,6 +162,7 @@ def test_a_folded_update_and_its_products_are_overwritten_on_request(monkeypatch
     for buffer in (kept, wiped):
         layout.views(buffer)["weight"][...] = 0.5
     accumulator.fold(kept, 1.0)
+    # The accumulator gets this array when it allocates its scratch memory.
     scratch = np.ones((1, BLOCK))
     monkeypatch.setattr(np, "empty", lambda shape: scratch)
     accumulator.fold(wiped, 1.0, wipe=True)
@@ -181,8 +186,8 @@ def test_several_threads_make_the_same_sum(monkeypatch: pytest.MonkeyPatch, fine
 
 def test_cleared_sums_hold_nothing() -> None:
     accumulator = Accumulator(LAYOUT)
-    summed([(update(weight=1.0, scale=1.0, mean=1.0, count=1), 1.0, 1.0)], 1.0, into=accumulator)
+    summed([Term(update(weight=1.0, scale=1.0, mean=1.0, count=1))], bound=1.0, into=accumulator)
     accumulator.clear()
     assert not any(total.any() for total in accumulator._sums.values())
-    assert not any(it._digits.any() for it in accumulator._values.values())
+    assert not any(it._digits.any() for it in accumulator._buffer_sums.values())
     assert (accumulator.members, accumulator.weight) == (0, 0.0)

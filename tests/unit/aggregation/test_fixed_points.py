@@ -25,6 +25,7 @@ def descend(x: Vector, centre: Vector, steps: int) -> Vector:
 
 
 def fixed_point(weights: Vector) -> Vector:
+    """Returns where the weighted updates cancel. In k steps a silo covers 1 − (1 − RATE)^k of the way to its centre."""
     pull = weights * (1 - (1 - RATE) ** STEPS)
     return np.asarray(pull @ CENTRES / pull.sum())
 
@@ -74,7 +75,8 @@ def test_gradient_updates_are_central_gradient_descent(dtype: type) -> None:
 
 def test_one_silo_with_everything_is_plain_training() -> None:
     x, y = pooled()
-    server, plain = Server(built_in("FedAvg"), {"w": np.zeros(4)}, max_abs=16.0), np.zeros(4)
+    server = Server(built_in("FedAvg"), {"w": np.zeros(4)}, max_abs=16.0)
+    plain = np.zeros(4)
     for _ in range(20):
         start = server.arrays["w"].copy()
         w = start
@@ -100,8 +102,10 @@ def test_fednovas_cap_limits_silos_with_few_steps_also_in_the_first_round() -> N
     sent = [Sent({"w": np.array([0.5])}, done=1, planned=100), Sent({"w": np.array([0.0])}, done=100, planned=100)]
     server = Server(built_in("FedNova", cap=4.0), {"w": np.zeros(1)})
     server.round(sent, planned=0.0)
-    effective = (1 + 100) / 2
-    assert server.arrays["w"][0] == pytest.approx(effective * 0.5 * 0.5 * 4 / 100, abs=1e-12)
+    effective_steps = (1 + 100) / 2
+    mean_update = 0.5 / 2
+    capped_factor = 4 / 100  # the cap over the planned steps, in place of 1 over the one step done
+    assert server.arrays["w"][0] == pytest.approx(effective_steps * mean_update * capped_factor, abs=1e-12)
 
 
 def test_qfedavg_caps_the_ratio_of_a_loss_to_the_reference() -> None:

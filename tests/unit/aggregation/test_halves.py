@@ -30,7 +30,8 @@ def model(dtype, count=1000):
 def test_updates_take_two_bytes_a_value_and_their_mean_is_that_of_exact_arithmetic(dtype):
     start = model(dtype)
     down = Layout.of(start, ["mean"])
-    copy, accumulator = WorkingCopy(down, (), down.empty(), down.empty()), Accumulator(down.update_layout())
+    copy = WorkingCopy(down, (), down.empty(), down.empty())
+    accumulator = Accumulator(down.update_layout())
     transfer = Transfer(JoinedJob("", 0, {}, down), down.update_layout(), Buffers(copy.model, copy._working))
     down.pack(start, copy.model)
     assert down.update_layout().nbytes == 2 * 1003 + 8
@@ -44,7 +45,8 @@ def test_updates_take_two_bytes_a_value_and_their_mean_is_that_of_exact_arithmet
         sent = np.frombuffer(b"".join(transfer.frames(gradients=False)), np.uint8).copy()
         assert examine(sent, down.update_layout(), 1024.0).fault is None
         accumulator.fold(sent, weight)
-    out, aggregate = down.empty(), Aggregate(6.0, 3, {})
+    out = down.empty()
+    aggregate = Aggregate(weight=6.0, members=3, sums={})
     assert next_model(copy.model, down, accumulator, create("FedAvg", {}, "Examples"), aggregate, out, {}).finite
     wanted = start["w"].astype(float) + np.average(np.array(differences, float), axis=0, weights=(1, 2, 3))
     np.testing.assert_array_equal(down.views(out)["w"], wanted.astype(dtype))

@@ -27,7 +27,8 @@ def test_an_absent_member_with_very_many_examples_does_not_change_buffers() -> N
     start: Arrays = {"mean": np.zeros(4), "count": np.array([0, 7, 10**6])}
     model = after_a_round_without(ABSENT, start, sent, ["mean", "count"])
     weights = [one.examples for one in sent]
-    means, counts = (np.average([change[i] for change in changes], axis=0, weights=weights) for i in (0, 1))
+    means = np.average([mean for mean, _ in changes], axis=0, weights=weights)
+    counts = np.average([count for _, count in changes], axis=0, weights=weights)
     np.testing.assert_allclose(model["mean"], means, rtol=1e-9)
     assert model["count"].tolist() == np.rint(start["count"] + counts).astype(int).tolist()
 
@@ -62,7 +63,8 @@ def test_integers_too_long_for_float64_move_by_whole_steps(value: int, change: i
 @pytest.mark.parametrize("q", [5.0, 10.0])
 def test_a_large_q_still_has_digits_left(q: float) -> None:
     """Equal losses: every F^q is the same, and the step is the mean over 1 + q‖g‖²/(L·F)."""
-    changes, rate = [np.array([0.02, -0.01]), np.array([0.01, 0.03])], 0.1
+    changes = [np.array([0.02, -0.01]), np.array([0.01, 0.03])]
+    rate = 0.1
     server = Server(
         create("q-FedAvg", {"q": q, "clientLearningRate": rate}), {"w": np.zeros(2)}, max_abs=1024.0, cap=4.0
     )

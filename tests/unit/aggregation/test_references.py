@@ -14,7 +14,10 @@ from unit.aggregation.cohort import Sent, Server, built_in
 from umbel.algorithms import BUILT_IN
 from umbel.manifest import strategies
 
-SIZE, MEMBERS, ROUNDS, PLANNED = 7, 5, 6, 8
+SIZE = 7
+MEMBERS = 5
+ROUNDS = 6
+PLANNED = 8  # steps
 Q = {"q": 2.0, "clientLearningRate": 0.1, "serverLearningRate": 0.5}
 Reference = Callable[[Any, Any, Any], Any]
 
@@ -47,7 +50,10 @@ CASES: dict[str, tuple[str, dict[str, float], Reference]] = {
 
 
 def courses(seed: int = 3) -> list[list[Sent]]:
-    """Losses are near 1, so q-FedAvg's cap does not apply. Step counts start at 1, so FedNova's cap does."""
+    """Returns the updates of each round.
+
+    Losses are near 1, so q-FedAvg's cap does not apply. Step counts start at 1, so FedNova's cap does.
+    """
     rng = np.random.default_rng(seed)
     return [
         [

@@ -21,7 +21,7 @@ from umbel.aggregation.release import (
 )
 
 RANGES = {"loss": (0.0, 100.0), "accuracy": (0.0, 1.0)}
-Report = tuple[int, dict[str, float]]
+Report = tuple[int, dict[str, float]]  # one silo's number of examples, and its metrics
 
 
 def releaser() -> Releaser:
@@ -54,7 +54,9 @@ def test_means_are_weighted_by_examples() -> None:
 )
 def test_below_a_floor_nothing_is_released(reports: list[Report], reason: str) -> None:
     released = release(reports)
-    assert (released.values, released.examples, dict(released.withheld)) == ({}, None, {reason: 1})
+    assert released.values == {}
+    assert released.examples is None
+    assert dict(released.withheld) == {reason: 1}
 
 
 @pytest.mark.parametrize("count", [3, 4])
@@ -86,21 +88,23 @@ def test_clipped_values_are_counted_for_each_released_metric() -> None:
     assert released.clipped == {"loss": 2}
 
 
-def free(reports: list[Report]) -> ReleasedMetrics:
+def release_unbounded(reports: list[Report]) -> ReleasedMetrics:
     return release(reports, Releaser({"mse": (-math.inf, math.inf)}, Floors(min_cohort=3, min_examples=11)))
 
 
 def test_without_a_range_a_value_counts_whatever_its_size() -> None:
     large = [(10, {"mse": value}) for value in (1e300, -1e300, 6.0)]
-    assert free(large).values == free(large[::-1]).values == {"mse": 2.0}
-    assert free(large).clipped == {}
+    assert release_unbounded(large).values == release_unbounded(large[::-1]).values == {"mse": 2.0}
+    assert release_unbounded(large).clipped == {}
 
 
 def test_an_infinity_without_a_range_does_not_count_and_differs_from_nan() -> None:
-    mixed = free([(10, {"mse": 1.0})] * 3 + [(10, {"mse": math.inf})])
-    assert (mixed.values, dict(mixed.withheld), mixed.infinite) == ({"mse": 1.0}, {NOT_FINITE: 1}, frozenset())
-    assert free([(10, {"mse": math.inf})] * 3).infinite == {"mse"}
-    assert free([(10, {"mse": math.nan})] * 3).infinite == frozenset()
+    mixed = release_unbounded([(10, {"mse": 1.0})] * 3 + [(10, {"mse": math.inf})])
+    assert mixed.values == {"mse": 1.0}
+    assert dict(mixed.withheld) == {NOT_FINITE: 1}
+    assert mixed.infinite == frozenset()
+    assert release_unbounded([(10, {"mse": math.inf})] * 3).infinite == {"mse"}
+    assert release_unbounded([(10, {"mse": math.nan})] * 3).infinite == frozenset()
 
 
 def test_undeclared_names_are_dropped_and_counted() -> None:

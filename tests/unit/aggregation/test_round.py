@@ -11,13 +11,14 @@ from unit.aggregation.cohort import Arrays, Sent, Server, built_in
 from unit.aggregation.own_rule import Diverging, Heavy, Scaled
 
 from umbel.aggregation.accumulator import BLOCK
+from umbel.aggregation.round import RoundResult
 from umbel.aggregation.strategy import StrategyError
 from umbel.algorithms import create
 
 
-def summed(server: Server) -> bytes:
-    held = server.aggregation.accumulator
-    return b"".join(total.tobytes() for total in held._sums.values()) + repr((held.weight, held.members)).encode()
+def snapshot_sums(server: Server) -> tuple[list[bytes], float, int]:
+    accumulator = server.aggregation.accumulator
+    return [total.tobytes() for total in accumulator._sums.values()], accumulator.weight, accumulator.members
 
 
 REFUSED = {
@@ -38,12 +39,14 @@ def test_a_refused_update_changes_no_byte_of_the_sums(case: str) -> None:
     good = Sent({"w": np.full(3, 0.5)})
     server = Server(strategy, {"w": np.zeros(3)}, cap=4.0)
     server.open([good, bad])
-    if type(strategy) is not Heavy and getattr(strategy, "parameters", {}).get("factor", 1.0) == 1.0:
+    refuses_every_update = type(strategy) is Heavy or strategy.parameters.get("factor", 1.0) != 1.0
+    if not refuses_every_update:
         server.fold(good)
-    before, update = summed(server), server.bytes_of(bad)
+    before = snapshot_sums(server)
+    update = server.bytes_of(bad)
     with pytest.raises(StrategyError):
         server.aggregation.fold(update, server.aggregation.admit(server.facts(bad, 1.0), bad.rescale))
-    assert summed(server) == before
+    assert snapshot_sums(server) == before
 
 
 @pytest.mark.parametrize("case", ["by the rule", "no steps", "a negative loss", "a loss that is no number"])
@@ -84,7 +87,7 @@ def test_a_round_without_updates_leaves_the_model_unchanged() -> None:
     server = Server(built_in("FedAvg"), {"w": np.array([1.0, 2.0])})
     server.open([Sent({"w": np.ones(2)})])
     outcome = server.finish()
-    assert (outcome.finite, outcome.members, outcome.examples, outcome.update_norm) == (True, 0, 0, 0.0)
+    assert outcome == RoundResult(finite=True, members=0, examples=0, update_norm=0.0)
     assert server.arrays["w"].tolist() == [1.0, 2.0]
 
 

@@ -18,23 +18,24 @@ MIXED = [*TRAINED, ("mean", "float32", (4,), True), ("count", "int64", (), True)
 
 def rows(layout: Layout, count: int) -> np.ndarray:
     """Returns distinct updates, in rows with a stride of whole words as in the simulator."""
-    made = np.zeros((count, (layout.nbytes + 7) // 8), dtype=np.uint64).view(np.uint8)[:, : layout.nbytes]
+    updates = np.zeros((count, (layout.nbytes + 7) // 8), dtype=np.uint64).view(np.uint8)[:, : layout.nbytes]
     draw = np.random.default_rng(3).normal
     for region in layout.regions:
-        region.of_rows(made)[...] = np.rint(draw(0, 9, (count, region.count))) + 0.123 * region.dtype.startswith("f")
-    return made
+        fraction = 0.123 if region.dtype.startswith("float") else 0.0
+        region.of_rows(updates)[...] = np.rint(draw(0, 9, (count, region.count))) + fraction
+    return updates
 
 
 @pytest.mark.parametrize("tensors", [TRAINED, MIXED], ids=["trained", "mixed"])
 def test_rows_give_the_same_sum_as_single_updates(tensors: list) -> None:
     layout = Layout.build(tensors)
     updates = rows(layout, 40)
-    facts = [UpdateFacts(examples, 5, 5, 1.0, {}) for examples in range(1, 41)]
+    facts = [UpdateFacts(examples, steps_done=5, steps_planned=5, norm=1.0, scalars={}) for examples in range(1, 41)]
     rescales = [1.0 + number % 3 for number in range(40)]
     models = []
     for split in (None, 40, 7):
         summed = GlobalModel(job(rounds={"partialUpdates": "Rescale"}), layout, layout.empty()).aggregation
-        summed.open(RoundStart(1, 40, sum(it.examples for it in facts), 5.0))
+        summed.open(RoundStart(round=1, members=40, examples=sum(it.examples for it in facts), planned_steps=5.0))
         if split is None:
             for update, fact, rescale in zip(updates.copy(), facts, rescales, strict=True):
                 summed.fold(update, summed.admit(fact, rescale))

@@ -28,7 +28,10 @@ def mean(silos: list[tuple[float, int]], at_once: int = 1) -> float:
 def test_the_mean_is_right_and_lies_between_the_values(silos):
     values = [value for value, _ in silos]
     exact = sum(Fraction(value) * n for value, n in silos) / sum(n for _, n in silos)
-    allowed = abs(exact) / 2**52 + Fraction(max(map(abs, values))) / 2**71 + Fraction(5e-324)
+    final_rounding = abs(exact) / 2**52
+    dropped_digits = Fraction(max(map(abs, values))) / 2**71
+    smallest_float = Fraction(5e-324)
+    allowed = final_rounding + dropped_digits + smallest_float
     assert abs(Fraction(mean(silos)) - exact) <= allowed
     assert min(values) <= mean(silos) <= max(values)
 

@@ -118,7 +118,7 @@ class SimulatedServer:
     def _image(self) -> bytes:
         """Every byte of the sums, to see whether one has changed."""
         held = self.global_model.aggregation.accumulator
-        sums = [*held._sums.values(), *(it._digits for it in held._values.values())]
+        sums = [*held._sums.values(), *(it._digits for it in held._buffer_sums.values())]
         return b"".join(total.tobytes() for total in sums) + repr((held.weight, held.members)).encode()
 
     # ---- the host

@@ -54,7 +54,7 @@ def test_the_sum_of_words_has_the_bits_of_the_sum_of_updates(dtype: str, fine: b
     bounds = {"weight_bound": weights.sum() + 5, "trained_bound": 4096.0, "fine": fine}
     plain.reset(**bounds)
     server.reset(**bounds)
-    total = np.zeros(Accumulator.words_in(layout, fine=fine), np.int64)
+    total = np.zeros(Accumulator.count_words(layout, fine=fine), np.int64)
     decades = 4 if dtype == "float16" else 30
     exact_sums = np.zeros(500, object)
     for weight, scale in zip(weights, (1.0, 0.3, 4.0), strict=True):
