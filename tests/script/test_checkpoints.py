@@ -89,7 +89,8 @@ def test_the_silo_holds_no_copy_and_keeps_three_checkpoints(silo: Silo) -> None:
     tracemalloc.start()
     try:
         assert [silo.train() for _ in range(3)] == [2, 3, 4]
-        assert tracemalloc.get_traced_memory()[1] < JOB.model.nbytes / 4
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        assert peak_bytes < JOB.model.nbytes / 4
     finally:
         tracemalloc.stop()
     assert len(silo.folders()) == 3
@@ -160,7 +161,7 @@ def test_a_continuing_job_takes_the_checkpoint_over(silo: Silo, monkeypatch: pyt
 @pytest.mark.process
 def test_a_state_of_release_0_4_opens(silo: Silo) -> None:
     saved = {
-        "position": (0, 0, False, False, 4),
+        "position": (0, 0, False, False, 4),  # the fields of LoopPosition
         "kinds": ["ndarray"],
         "states": [np.full(10**6, 7.0)],
         "generators": {},
@@ -197,8 +198,17 @@ def test_tensors_come_back_as_they_were(tmp_path: Path) -> None:
     import torch
 
     values = torch.arange(120.0).view(2, 3, 4, 5)
-    tensors = [values.to(memory_format=torch.channels_last), values.bfloat16(), values[0, 0, 0, 1], values[:0]]
-    tensors += [values[..., ::2], values[0, 0, :1, 0], (values * 1j).conj(), values > 7, values.to_sparse()]
+    tensors = [
+        values.to(memory_format=torch.channels_last),
+        values.bfloat16(),
+        values[0, 0, 0, 1],  # without axes
+        values[:0],  # empty
+        values[..., ::2],  # with gaps
+        values[0, 0, :1, 0],  # one element, with a stride of 5
+        (values * 1j).conj(),
+        values > 7,
+        values.to_sparse(),
+    ]
     kept = [*tensors, tensors[0]]
     objects = KeptObjects([kept])
     objects.saver(LoopPosition(0, 0), ALONE, tmp_path)()
@@ -223,7 +233,9 @@ def test_a_restart_never_holds_two_states_of_an_optimizer(tmp_path: Path) -> Non
         optimizer.step()
         objects.restore(tmp_path, ALONE)
     events = sorted(profile.events(), key=lambda event: event.time_range.start)
-    assert 2 <= np.cumsum([event.self_cpu_memory_usage for event in events]).max() / 400_000 < 2.5
+    peak_bytes = np.cumsum([event.self_cpu_memory_usage for event in events]).max()
+    model_bytes = 400_000
+    assert 2 <= peak_bytes / model_bytes < 2.5  # one state of AdamW is twice the model
     assert optimizer.state[weights[0]]["step"] == 1
 
 

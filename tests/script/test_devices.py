@@ -11,7 +11,7 @@ import pytest
 from umbel.client.environment import gpu_sharing
 from umbel.runner import processes
 from umbel.script.checkpoint import default_generator_states, restore_default_generators
-from umbel.script.tensor_pickles import device_of_today
+from umbel.script.tensor_pickles import map_saved_device
 
 from .study import Study
 
@@ -70,9 +70,9 @@ def test_a_tensor_returns_to_a_device_that_exists(saved: str, gpus: int, rank: i
     import torch
 
     with with_gpus(gpus):
-        assert str(device_of_today(torch.device(saved), rank)) == today
+        assert str(map_saved_device(torch.device(saved), rank)) == today
     with with_gpus(0):
-        assert device_of_today(torch.device(saved), rank).type != "cuda"
+        assert map_saved_device(torch.device(saved), rank).type != "cuda"
 
 
 @pytest.mark.frameworks

@@ -16,16 +16,21 @@ pytestmark = pytest.mark.process
 
 LINEAR = ("linear.py", "--data", "{data}")
 STOPPING = (*LINEAR, "--epochs=30", "--rate=0.6", "--patience=1", "--best", "--closing")
-ONCE, AT_ONCE = {"maxConsecutiveAbandoned": 1}, {"stopWhen": {"metric": "loss", "atMost": 1000}}
+NO_RETRY = {"maxConsecutiveAbandoned": 1}
+STOP_AT_ONCE = {"stopWhen": {"metric": "loss", "atMost": 1000}}
 TESTS = {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}
 
 
 def reference(study: Study, epochs: int, rate: float, patience: int) -> tuple[np.ndarray, list[float]]:
     """Federated averaging of linear.py, without Umbel. Returns the best model, and the pooled losses."""
     halves = [np.split(rows, 2) for rows in study.rows]
-    held_out, sizes = np.concatenate([half[1] for half in halves]), [len(half[0]) for half in halves]
-    orders, velocities = [np.random.default_rng(1) for _ in halves], np.zeros((len(halves), 3))
-    models, losses = [np.zeros(3)], []
+    held_out = np.concatenate([validation for _, validation in halves])
+    sizes = [len(train) for train, _ in halves]
+    orders = [np.random.default_rng(1) for _ in halves]
+    velocities = np.zeros((len(halves), 3))
+    models = [np.zeros(3)]
+    losses = []
+    # Stop early once the best loss is more than ``patience`` epochs old.
     while len(losses) < epochs and (not losses or len(losses) - 1 - np.argmin(losses) <= patience):
         trained = np.tile(models[-1], (len(halves), 1))
         for w, velocity, order, (train, _) in zip(trained, velocities, orders, halves, strict=True):
@@ -40,7 +45,7 @@ def reference(study: Study, epochs: int, rate: float, patience: int) -> tuple[np
 
 def test_unlike_silos_lower_their_rate_and_stop_together_in_every_way_to_run(tmp_path: Path) -> None:
     study = Study(tmp_path, [0, 1, 2])
-    best, losses = reference(study, 30, 0.6, 1)
+    best, losses = reference(study, epochs=30, rate=0.6, patience=1)
     assert 3 < len(losses) < 30
     simulated = study.simulate(*STOPPING, privacy={})
     study.mark("silo-2", "dies")
@@ -67,7 +72,9 @@ def test_the_cap_ends_the_loop_and_the_script_gets_pooled_metrics(tmp_path: Path
     scores, positive = held_out[:, :3] @ run.model["w"], held_out[:, 3] > 0
     own = result(run.path / "silos" / "silo-1")
     assert own["w"].tolist() == run.model["w"].tolist()
-    assert own["seen"][-1, 1] == pytest.approx(np.mean(scores[positive, None] > scores[~positive]), abs=0.01)
+    last_auc = own["seen"][-1, 1]
+    pairs_in_order = scores[positive, None] > scores[~positive]
+    assert last_auc == pytest.approx(pairs_in_order.mean(), abs=0.01)
 
 
 @pytest.mark.parametrize(
@@ -171,7 +178,7 @@ def test_a_preflight_finds_a_mistake_before_round_1(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("epochs", "spec"),
-    [(1, {"rounds": ONCE}), (4, {"rounds": ONCE | AT_ONCE})],
+    [(1, {"rounds": NO_RETRY}), (4, {"rounds": NO_RETRY | STOP_AT_ONCE})],
     ids=["before the cap", "after stopWhen"],
 )
 def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys, epochs: int, spec: dict) -> None:
@@ -185,7 +192,7 @@ def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys, epochs
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
-        ({"rounds": AT_ONCE, "silos": ["silo-1", TESTS]}, "StopConditionMet"),
+        ({"rounds": STOP_AT_ONCE, "silos": ["silo-1", TESTS]}, "StopConditionMet"),
         ({"rounds": 0, "silos": [TESTS | {"name": "silo-1", "dataset": "silo-1"}, TESTS]}, "AllRoundsCommitted"),
     ],
     ids=["after stopWhen", "without rounds"],

@@ -88,7 +88,7 @@ def link() -> Iterator[SiloLink]:
 
     ours, theirs = Pipe()
     with ours, theirs, mock.patch.dict(os.environ):
-        yield RankLink(theirs, RankPlace(1, 2, 1, "127.0.0.1", 0))
+        yield RankLink(theirs, RankPlace(rank=1, size=2, local=1, host="127.0.0.1", port=0))
 
 
 @pytest.fixture
@@ -119,14 +119,18 @@ def test_the_manuals_recipe_gives_lightning_the_last_of_four_ranks(
     ours, theirs = Pipe()
     with ours, theirs, mock.patch.dict(os.environ, slurm if tasks_per_node else {}):
         with mock.patch.object(ranks, "visible_gpus", return_value=gpus):
-            ranks.RankLink(theirs, RankPlace(3, 4, local, "127.0.0.1", 0))
+            ranks.RankLink(theirs, RankPlace(rank=3, size=4, local=local, host="127.0.0.1", port=0))
         assert int(os.environ["LOCAL_WORLD_SIZE"]) == devices
         trainer = lightning.Trainer(accelerator="cpu", devices=devices, num_nodes=4 // devices, logger=False)
         assert (trainer.world_size, trainer.global_rank, trainer.local_rank) == (4, 3, local_rank)
         assert os.environ.get("SLURM_NTASKS", "4") == "4"
 
 
-def first_rank_says(*values: float) -> Any:
+def first_rank_says(call: str, examples_or_stopped: float, loss: float = 0) -> Any:
+    """Fakes the row that rank 0 sends. ``call``: a name of `RankCall`."""
+    from umbel.script.ranks import CALLS, RankCall
+
+    values = [CALLS.index(RankCall[call]), examples_or_stopped, loss]
     return mock.patch("torch.distributed.all_gather", lambda rows, own, group: rows[0].copy_(own.new_tensor(values)))
 
 
@@ -144,9 +148,9 @@ def test_a_script_that_has_started_other_ranks_is_refused(group: None) -> None:
 def test_ranks_stop_together_and_have_to_report_the_same(link: SiloLink, group: None) -> None:
     link.task = ScriptTask("evaluate", metrics=["loss"])
     for stopped in (False, True):
-        with first_rank_says(1, stopped, 0):
+        with first_rank_says("STEPS", stopped):
             assert link.is_stopped() == stopped
-    with first_rank_says(3, 20, 0.5):
+    with first_rank_says("REPORT", 20, loss=0.5):
         with pytest.raises(ScriptError, match="the ranks give `report` different numbers"):
             link.answer(Validated(20, {"loss": 0.6}))
         with pytest.raises(ScriptError, match="rank 0 is in `report`, but rank 1 has left out `report`"):

@@ -16,7 +16,7 @@ from umbel.sdk.api import Done, ScriptFailed
 from umbel.sdk.steps import Progress
 
 from .study import Study
-from .test_tasks import Alone
+from .test_tasks import Alone, Steps
 
 pytestmark = pytest.mark.process
 
@@ -43,6 +43,7 @@ class LoggingSilo(Alone):
         self.client.close()
 
     def epochs(self) -> str:
+        """Returns a digit for each epoch that the script has entered: in "0112", it has entered epoch 1 twice."""
         return "".join(self._log.read_text().split())
 
     def committed_and_top(self) -> tuple[Path, Path]:
@@ -104,7 +105,7 @@ def test_a_script_that_is_killed_in_its_exchange_repeats_an_epoch_only_to_reach_
 def test_a_cancelled_validation_costs_no_restart_and_no_epoch(new_silo: NewSilo) -> None:
     silo = new_silo("--steps")
     for _ in range(4):
-        assert silo.train() == (2, 2)  # the order to stop has not reached into the training
+        assert silo.train() == Steps(done=2, planned=2)  # the order to stop has not reached into the training
         context = silo._context(silo.round, _progress=Progress(ask=lambda: True))
         silo.client.evaluate({"w": silo.model.copy()}, context)
         silo.published = {"loss": 1.0}

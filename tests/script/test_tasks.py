@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
@@ -23,25 +23,35 @@ pytestmark = pytest.mark.process
 JOB = JoinedJob("", 0, {}, Layout(()), ranges={"loss": (0.0, np.inf)})
 
 
+class Steps(NamedTuple):
+    done: int
+    planned: int
+
+
 class Alone:
     """The only silo of a job, so that a committed update is the next model."""
 
     def __init__(self, study: Study, folder: Path, args: str = "", script: str = "linear.py") -> None:
         self.client: Any = load(f"{script} --data {{data}} {args}", [str(study.folder)])
         self._fields: dict[str, Any] = {"dataset": Dataset("", study.data["silo-1"]), "state_dir": folder, "_job": JOB}
-        self.model, self.state, self.round, self.published = np.zeros(3), {}, 0, {}
+        self.model = np.zeros(3)
+        self.state = {}
+        self.round = 0
+        self.published = {}
 
     def _context(self, round: int, **more: Any) -> Context:
         named = {"state": dict(self.state), "_published": self.published, **self._fields, **more}
         return Context(round=round, strategy="FedAvg", **named)
 
-    def train(self, *, commit: bool = True, **limit: Any) -> tuple[int, int]:
+    def train(self, *, commit: bool = True, **limit: Any) -> Steps:
         context = self._context(self.round + 1, _progress=Progress(**limit))
         update = self.client.fit({"w": self.model.copy()}, context)
         self.client.complete_checkpoint()
         if commit:
-            self.model, self.state, self.round = update.parameters["w"], context.state, self.round + 1
-        return context._progress.done, context._progress.planned
+            self.model = update.parameters["w"]
+            self.state = context.state
+            self.round += 1
+        return Steps(context._progress.done, context._progress.planned)
 
     def evaluate(self) -> None:
         self.published = self.client.evaluate({"w": self.model.copy()}, self._context(self.round)).metrics
@@ -54,19 +64,25 @@ def study(tmp_path: Path) -> Study:
 
 @pytest.fixture
 def silos(study: Study, tmp_path: Path) -> Iterator[Any]:
-    made: list[Alone] = []
-    yield lambda args="": made.append(Alone(study, tmp_path / f"state-{len(made)}", args)) or made[-1]
-    for silo in made:
+    started: list[Alone] = []
+
+    def start_silo(args: str = "") -> Alone:
+        started.append(Alone(study, tmp_path / f"state-{len(started)}", args))
+        return started[-1]
+
+    yield start_silo
+    for silo in started:
         silo.client.close()
 
 
 def test_a_repeated_attempt_goes_on_and_trains_nothing_twice(study: Study, silos: Any) -> None:
     silo = silos()
     for _ in range(4):
-        assert silo.train(commit=False, share=0.25) == (1, 4)
-        assert silo.train(commit=False, most_steps=1) == (1, 4)  # as under masks, where it has to be the same update
-        assert silo.train(commit=False, share=0.5) == (3, 4)
-        assert silo.train(commit=False) == silo.train() == (4, 4)
+        assert silo.train(commit=False, share=0.25) == Steps(done=1, planned=4)
+        # As under masks, where it has to be the same update.
+        assert silo.train(commit=False, most_steps=1) == Steps(done=1, planned=4)
+        assert silo.train(commit=False, share=0.5) == Steps(done=3, planned=4)
+        assert silo.train(commit=False) == silo.train() == Steps(done=4, planned=4)
         silo.evaluate()
         silo.evaluate()
     assert silo.model.tolist() == study.alone("linear.py", "--data", "{data}")["w"].tolist()
@@ -80,9 +96,12 @@ def test_a_restart_at_any_point_changes_nothing(silos: Any, args: str) -> None:
     for silo, restart in ((steady, lambda: None), (restarted, restarted.client.close)):
         for share in (1.0, 0.25, 1.0, 1.0):
             silo.train(share=share)
-            restart() if silo.round % 2 == 0 else None
+            # Even rounds restart before their evaluation, and odd ones after it.
+            if silo.round % 2 == 0:
+                restart()
             silo.evaluate()
-            restart() if silo.round % 2 == 1 else None
+            if silo.round % 2 == 1:
+                restart()
         if "--best" in args:
             silo.train()
             restart()

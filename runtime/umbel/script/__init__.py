@@ -19,9 +19,10 @@ __all__ = ["attach", "data", "exchange", "report", "role", "rounds", "steps"]
 
 _Item = TypeVar("_Item")
 
-_run: ScriptRun | None = None  # set by the process that a silo starts for the script
-_declared: DataNames | None = None  # and so is this
-_role = "Train"  # and this
+# The process that a silo starts for the script sets these; see `umbel.client.scripts`. Outside a job, there is no run.
+_run: ScriptRun | None = None
+_declared: DataNames | None = None  # from spec.data and spec.prepare
+_role = "Train"
 
 
 def data(
@@ -138,6 +139,7 @@ def attach(
     if _run is not None:
         from umbel.script import trainers
 
+        # The process began with a run for the script's own loop. One for a trainer takes over its connection.
         silo = _run.hand_over()
         tests = _role == "Evaluate"
         _run = trainers.TrainerRun(silo, tests=tests, examples=examples, held_out=held_out, steps=steps, keep=keep)

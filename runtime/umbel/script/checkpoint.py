@@ -27,8 +27,9 @@ from umbel.script.silo_link import SiloLink
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
 
-KEPT = "kept"
-TENSORS = "kept-tensors"
+# The files of a checkpoint.
+KEPT = "kept"  # a pickle of the position, the generators, and the objects' states without their tensors
+TENSORS = "kept-tensors"  # the bytes of those tensors; see `tensor_pickles`
 DIGEST = ".xxh3"  # ends the name of a file with the digest of another, which the silo then need not read
 KINDS = "a dict, a list, an array, a random generator, or an object with `state_dict` and `load_state_dict`"
 
@@ -48,6 +49,8 @@ class LoopPosition(NamedTuple):
 
 
 class StateAccess(NamedTuple):
+    """The functions that read an object's state, and that write one back into the same object."""
+
     get: Callable[[], Any]
     set: Callable[[Any], object]
 
@@ -56,8 +59,10 @@ class NotSaved(ScriptFailed):
     """The error that a checkpoint could not be written. It costs the round, and the earlier ones stay as they are."""
 
     def __init__(self, folder: Path, cause: Exception) -> None:
-        why = getattr(cause, "strerror", None) or " ".join(str(cause).split())
-        super().__init__(f"the checkpoint could not be written to {folder.parent} ({why}); check the free space there")
+        reason = getattr(cause, "strerror", None) or " ".join(str(cause).split())
+        super().__init__(
+            f"the checkpoint could not be written to {folder.parent} ({reason}); check the free space there"
+        )
 
 
 def new_folder(parent: Path) -> Path:
@@ -83,20 +88,22 @@ class KeptObjects:
 
     def __init__(self, keep: Sequence[Any]) -> None:
         self._keep = list(keep)
-        self._kinds = [type(kept).__name__ for kept in self._keep]
-        self._accesses = [_access(kept) for kept in self._keep]
+        self._type_names = [type(kept).__name__ for kept in self._keep]
+        self._accesses = [_make_state_access(kept) for kept in self._keep]
         _refuse_inner_objects(self._keep)
-        # The order in the pickle: `prepare` reads only its start, and its end stays on the CPU.
+        # The states are pickled in three groups. Dicts and lists come first, so that `restore_containers` can stop
+        # after them. Modules and tensors come last: their states are loaded onto the CPU, which must not happen to a
+        # tensor that they share with another object.
         self._containers = [index for index, kept in enumerate(self._keep) if isinstance(kept, dict | list)]
         others = [index for index in range(len(self._keep)) if index not in self._containers]
         self._order = self._containers + sorted(others, key=lambda index: _copies_in_place(self._keep[index]))
-        self._pickles(TensorWriter())
+        self._pickle_states(TensorWriter())  # to fail before the first round if that is impossible
         self._last_tensors: tuple[Path, str] | None = None  # the file that was written last, and its digest
 
-    def _pickles(self, tensors: TensorWriter) -> bytes:
+    def _pickle_states(self, tensors: TensorWriter) -> bytes:
         states = [self._accesses[index].get() for index in self._order]
         try:
-            return tensors.pickled(states)
+            return tensors.dumps(states)
         except (pickle.PicklingError, AttributeError, TypeError) as error:
             raise ScriptError(f"`keep` holds what cannot be pickled: {error}; keep only its values") from None
 
@@ -108,16 +115,18 @@ class KeptObjects:
         ``may_link``: nothing was trained since the last checkpoint, so the two may share their file of tensors.
         """
         tensors = TensorWriter()
-        pickles = self._pickles(tensors)
+        pickles = self._pickle_states(tensors)
         generators = silo.gather(default_generator_states())
-        saved = {"position": tuple(position), "kinds": self._kinds, "pickles": pickles, "by_rank": generators}
+        saved = {"position": tuple(position), "kinds": self._type_names, "pickles": pickles, "by_rank": generators}
 
         def save() -> None:
             if silo.rank > 0:
                 return
             with writing(folder):
                 path = folder / TENSORS
-                digest = (may_link and self._link_tensors(tensors, path)) or _write_tensors(tensors, path)
+                digest = self._link_tensors(tensors, path) if may_link else None
+                if digest is None:
+                    digest = _write_tensors(tensors, path)
                 (folder / (TENSORS + DIGEST)).write_text(digest)
                 (folder / KEPT).write_bytes(pickle.dumps(saved))
             self._last_tensors = (path, digest)
@@ -140,7 +149,7 @@ class KeptObjects:
             return None
         return last_digest
 
-    def prepare(self, folder: Path, silo: SiloLink) -> LoopPosition:
+    def restore_containers(self, folder: Path, silo: SiloLink) -> LoopPosition:
         """Fills the dicts and lists, which the script may read on its way to the position of the checkpoint."""
         saved = self._read(folder)
         self._restore_objects(self._containers, saved, folder, silo)
@@ -155,12 +164,14 @@ class KeptObjects:
     def _read(self, folder: Path) -> Any:
         with (folder / KEPT).open("rb") as file:
             saved = pickle.load(file)  # noqa: S301
-        if saved["kinds"] != self._kinds:
-            raise ScriptError(f"`keep` had {saved['kinds']} before the restart, and now has {self._kinds}; undo that")
+        if saved["kinds"] != self._type_names:
+            raise ScriptError(
+                f"`keep` had {saved['kinds']} before the restart, and now has {self._type_names}; undo that"
+            )
         return saved
 
     def _restore_objects(self, indices: Sequence[int], saved: Any, folder: Path, silo: SiloLink) -> None:
-        states = saved.get("states")  # by 0.4.0
+        states = saved.get("states")  # release 0.4.0 stored them here, with their tensors
         if states is None:
             states = {}
             with (folder / TENSORS).open("rb") as file:
@@ -169,6 +180,7 @@ class KeptObjects:
                     _free_state(self._keep[index])
                     unpickler.on_cpu = _copies_in_place(self._keep[index])
                     states[index] = unpickler.load()
+        # They are set in the order of ``keep``, and not in that of the pickle.
         for index in sorted(indices):
             self._accesses[index].set(states[index])
 
@@ -182,6 +194,7 @@ def _write_tensors(tensors: TensorWriter, path: Path) -> str:
 
 
 def _copies_in_place(kept: Any) -> bool:
+    """Whether a state is copied into the object's own tensors, so that it needs no room on a GPU."""
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(kept, torch.nn.Module | torch.Tensor)
 
@@ -189,14 +202,14 @@ def _copies_in_place(kept: Any) -> bool:
 def _free_state(kept: Any) -> None:
     """Drops what the checkpoint is about to replace, so that a GPU never holds both."""
     torch = sys.modules.get("torch")
-    load = getattr(type(kept), "load_state_dict", None)
-    if load is None and isinstance(kept, dict | list):
+    load_state_dict = getattr(type(kept), "load_state_dict", None)
+    if load_state_dict is None and isinstance(kept, dict | list):
         kept.clear()
-    elif torch and load is torch.optim.Optimizer.load_state_dict:
+    elif torch and load_state_dict is torch.optim.Optimizer.load_state_dict:  # an override may need the old state
         kept.state.clear()
 
 
-def _access(kept: Any) -> StateAccess:
+def _make_state_access(kept: Any) -> StateAccess:
     torch = sys.modules.get("torch")
     if hasattr(kept, "state_dict") and hasattr(kept, "load_state_dict"):
         return StateAccess(kept.state_dict, kept.load_state_dict)
@@ -218,20 +231,23 @@ def _access(kept: Any) -> StateAccess:
 
 
 def _refuse_inner_objects(keep: Sequence[Any]) -> None:
-    """A dict or a list is refilled with copies. The copy of an optimizer would train copies of the parameters."""
-    holders: list[Any] = [kept for kept in keep if isinstance(kept, dict | list)]
+    """Raises ScriptError for an optimizer, a module or a parameter at any depth of a dict or a list.
+
+    These are refilled with copies, and the copy of an optimizer would train copies of the parameters.
+    """
+    unvisited: list[Any] = [kept for kept in keep if isinstance(kept, dict | list)]
     seen = set()
-    while holders:
-        holder = holders.pop()
-        seen.add(id(holder))
-        for member in holder.values() if isinstance(holder, dict) else holder:
+    while unvisited:
+        container = unvisited.pop()
+        seen.add(id(container))
+        for member in container.values() if isinstance(container, dict) else container:
             if hasattr(member, "load_state_dict") or getattr(member, "requires_grad", False):
                 raise ScriptError(
-                    f"`keep` has a {type(member).__name__} inside a {type(holder).__name__}, where a restart would "
+                    f"`keep` has a {type(member).__name__} inside a {type(container).__name__}, where a restart would "
                     "replace it with a copy; name it in `keep` itself, as in keep=[*optimizers]"
                 )
             if isinstance(member, dict | list | tuple) and id(member) not in seen:
-                holders.append(member)
+                unvisited.append(member)
 
 
 def _refill(kept: dict[Any, Any], state: dict[Any, Any]) -> None:
@@ -240,29 +256,29 @@ def _refill(kept: dict[Any, Any], state: dict[Any, Any]) -> None:
 
 
 def default_generator_states() -> dict[str, Any]:
-    return {name: access.get() for name, access in _generators().items()}
+    return {name: access.get() for name, access in _find_default_generators().items()}
 
 
 def restore_default_generators(states: Mapping[str, Any]) -> None:
-    for name, access in _generators().items():
+    for name, access in _find_default_generators().items():
         if name in states:
             access.set(states[name])
 
 
-def _generators() -> dict[str, StateAccess]:
-    generators = {"random": StateAccess(random.getstate, random.setstate), "numpy": _access(np.random)}
+def _find_default_generators() -> dict[str, StateAccess]:
+    generators = {"random": StateAccess(random.getstate, random.setstate), "numpy": _make_state_access(np.random)}
     torch = sys.modules.get("torch")
     if torch:
-        generators["torch"] = _access(torch.default_generator)
+        generators["torch"] = _make_state_access(torch.default_generator)
         for name in ("cuda", "xpu"):
-            gpus = getattr(torch, name)
-            if gpus.is_initialized():
-                generators[name] = StateAccess(gpus.get_rng_state_all, partial(_set_gpu_generators, gpus))
+            backend = getattr(torch, name)
+            if backend.is_initialized():  # asking for the states would initialize it, and take memory on a GPU
+                generators[name] = StateAccess(backend.get_rng_state_all, partial(_set_gpu_generators, backend))
         if torch.backends.mps.is_available():
             generators["mps"] = StateAccess(torch.mps.get_rng_state, torch.mps.set_rng_state)
     return generators
 
 
-def _set_gpu_generators(gpus: Any, states: Sequence[Any]) -> None:
+def _set_gpu_generators(backend: Any, states: Sequence[Any]) -> None:
     """The process may see fewer GPUs than the one that has saved the states."""
-    gpus.set_rng_state_all(states[: gpus.device_count()])
+    backend.set_rng_state_all(states[: backend.device_count()])

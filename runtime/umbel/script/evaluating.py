@@ -29,19 +29,22 @@ class EvaluatingRun(LoopRun):
         silo = self._silo
         length = length_of(items)
         numbered = enumerate(items, 1)
-        taken, item = next(numbered, (0, None))
+        number, item = next(numbered, (0, None))  # 0 if there are no items
         with self._in_loop():
-            while taken and silo.task.kind == "evaluate":
-                last = silo.task.round * every or length or 1  # a finished model is that of the last item
-                for taken, item in itertools.islice(numbered, max(0, last - taken)):  # noqa: B007, B020
-                    pass
+            while number and silo.task.kind == "evaluate":
+                # With every=5, the model of round 3 belongs to item 15. A job without rounds evaluates a finished
+                # model as round 0, which belongs to the last item.
+                target = silo.task.round * every or length or 1
+                # Advance to that item. If the items run out first, their last one is yielded again.
+                for later in itertools.islice(numbered, max(0, target - number)):
+                    number, item = later
                 self._epoch = Epoch.TRAINING
-                yield item  # type: ignore[misc]  # it is None only if none was taken
-                self._pass_unless_reported()
+                yield item  # type: ignore[misc]  # it is None only if there are no items
+                self._decline_unless_reported()
             if silo.task.kind == "finish":
                 self._model.load()
 
-    def _pass_unless_reported(self) -> None:
+    def _decline_unless_reported(self) -> None:
         if self._epoch is not Epoch.REPORTED:
             self._silo.answer(Nothing())
 
@@ -52,7 +55,8 @@ class EvaluatingRun(LoopRun):
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
             self._stage = Stage.CLOSED
-            self._closed_unchanged = self._silo.task.kind == "evaluate" and self._model.is_of_task()
+            # The others' closing round has changed nothing if its model is the one that was validated last.
+            self._closed_unchanged = self._silo.task.kind == "evaluate" and self._model.has_loaded_task_model()
         else:
             self._require_loop("exchange")
         self._epoch = Epoch.EXCHANGED
@@ -60,7 +64,7 @@ class EvaluatingRun(LoopRun):
         return True
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
-        """The next evaluation is that of another model, which the next item validates."""
+        """Answers only one task. The next evaluation is that of another model, which the next item validates."""
         if self._silo.task.kind == "evaluate":
             self._silo.answer(answer)
 

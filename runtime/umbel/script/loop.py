@@ -5,6 +5,11 @@ A restarted script goes on at the top of the open round, from a checkpoint that 
 If it was ended between its exchange and that top, it has only the checkpoint that went with its update. No loop can be
 entered in the middle of its body, so the script goes through that epoch again, in which `steps` yields one batch. Then
 the checkpoint and the global model replace what it has done. A job with spec.continueFrom begins in the same way.
+
+For example, with one epoch in each round, and epoch 2 committed:
+
+    killed while it trains epoch 3      skips epochs 0 to 2, restores the checkpoint, and trains epoch 3
+    killed while it validates epoch 2   skips epochs 0 and 1, enters epoch 2, restores in `exchange`, and validates
 """
 
 from __future__ import annotations
@@ -30,18 +35,18 @@ T = TypeVar("T")
 
 SECOND_LOOP = "`rounds` is called a second time; put all phases of the training into one loop"
 LOW_CAP = "the script needs {0} rounds{1} unless it stops early, but spec.rounds.total is {2}; raise that to {0}"
-SHORTER = (
+FEWER_ITEMS = (
     "`rounds` has fewer items than when its checkpoint was made, so epochs would be left out; loop over all epochs, "
     "also those of the job of spec.continueFrom, and leave the resuming to Umbel"
 )
-TWICE = (
+SECOND_EXCHANGE = (
     "`exchange` is called twice for one item of `rounds`; call it once, and if the second call follows a `break`, give "
     "`rounds` closing=True"
 )
 
 
-class Resuming(NamedTuple):
-    """A checkpoint whose place the script has yet to reach. ``in_steps``: it was made at a deadline."""
+class PendingRestore(NamedTuple):
+    """A checkpoint whose position the script has yet to reach. ``in_steps``: it was made at a deadline."""
 
     checkpoint: Path
     in_steps: bool
@@ -53,11 +58,11 @@ class LoopRun(ScriptRun):
     def __init__(self, silo: SiloLink) -> None:
         super().__init__(silo)
         self._item = -1  # the index of the current one
-        self._last_of_round = -1
+        self._last_of_round = -1  # the index of the item that ends the latest round
         self._length = math.inf
-        self._resuming: Resuming | None = None
-        self._top: Path | None = None  # a checkpoint from which the next round can begin
-        self._body_has_ended = False  # that of the current item
+        self._pending_restore: PendingRestore | None = None
+        self._top_checkpoint: Path | None = None  # a checkpoint from which the next round can begin
+        self._body_has_ended = False  # the body of the script's loop has run to its end for the current item
 
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
@@ -67,7 +72,7 @@ class LoopRun(ScriptRun):
         weights.check_optimizers(keep)
         self._start(weights, examples)
         self._length = length_of(items) or math.inf
-        self._check_cap(every)
+        self._warn_if_too_few_rounds(every)
         numbered = enumerate(items)
         if self._silo.task.saved:
             self._resume(self._silo.task.saved, numbered)
@@ -76,28 +81,31 @@ class LoopRun(ScriptRun):
                 yield from self._run_items(numbered, every)
 
     def _run_items(self, numbered: Iterator[tuple[int, T]], every: int) -> Iterator[T]:
+        """Yields the items, and begins a round whenever none is open. The script's loop body runs at the ``yield``."""
         for index, item in numbered:
             if self._round is None:
-                if index <= self._last_of_round:  # its round was committed at the deadline
+                if index <= self._last_of_round:  # its round was committed at the deadline, without this item
                     continue
                 self._round = self._begin_round()
                 if self._round is None:
                     return
                 self._last_of_round = int(min(index + every, self._length)) - 1
-                if self._top:
-                    self._offer_top(self._top)
-                    self._top = None
+                if self._top_checkpoint:
+                    self._offer_top(self._top_checkpoint)
+                    self._top_checkpoint = None
             self._item = index
             self._epoch = Epoch.TRAINING
             self._body_has_ended = False
             yield item
             self._body_has_ended = True
+            # A second `exchange` was taken for the closing round (see `_has_left_loop`), but the loop goes on.
             if self._stage is Stage.CLOSED:
-                raise ScriptError(TWICE)
-            if self._epoch is Epoch.TRAINING:
+                raise ScriptError(SECOND_EXCHANGE)
+            if self._epoch is Epoch.TRAINING:  # the body has not called `exchange`
                 self.exchange({})
-            if self._round is None and self._top is None:
+            if self._round is None and self._top_checkpoint is None:
                 self._save_top()
+        # Items of unknown length may run out in the middle of a round.
         if self._round:
             self._end_round(self._round, {})
 
@@ -110,6 +118,7 @@ class LoopRun(ScriptRun):
             self._notice("split batches")
             yield from loader
             return
+        # The plan is for the whole round. It assumes that each remaining item has as many batches as this one.
         batches = length_of(loader)
         items_left = self._last_of_round - self._item + 1
         current.planned = current.done + batches * items_left if batches else 0
@@ -117,9 +126,10 @@ class LoopRun(ScriptRun):
         for batch in loader:
             yield batch
             current.done += 1
-            if self._resuming and self._resuming.in_steps:
-                self._restore()
+            if self._pending_restore and self._pending_restore.in_steps:
+                self._restore_if_pending()
             time_is_up = current.work is Work.COUNTS and (current.done >= allowed or self._silo.is_stopped())
+            # After the last step there is no need to pause, since `exchange` is about to send a full update.
             if time_is_up and current.done != current.planned:
                 self._pause(current)
                 allowed = self._allowed_steps(current)
@@ -133,7 +143,7 @@ class LoopRun(ScriptRun):
         self._require_loop("exchange")
         current = self._round
         if current is None or self._epoch is not Epoch.TRAINING:
-            raise ScriptError(TWICE)
+            raise ScriptError(SECOND_EXCHANGE)
         self._epoch = Epoch.EXCHANGED
         ends_round = current.work is Work.SKIPPED or self._item == self._last_of_round
         if ends_round:
@@ -141,7 +151,9 @@ class LoopRun(ScriptRun):
         return ends_round
 
     def _has_left_loop(self) -> bool:
-        """For a call of `exchange`. `rounds` does not learn of a `break` while something, such as tqdm, holds it."""
+        """Whether a call of `exchange` comes from after the loop, and so asks for the closing round."""
+        # A `break` closes the generator of `rounds` only if nothing else, such as tqdm, refers to it. So in a script
+        # that has declared a closing round, a second call for one item counts as that round.
         is_second_call = self._stage is Stage.IN_LOOP and self._epoch is not Epoch.TRAINING
         return self._stage is Stage.AFTER_LOOP or (is_second_call and bool(self.closes_by))
 
@@ -150,7 +162,7 @@ class LoopRun(ScriptRun):
             raise ScriptError("`attach` is called after the training has begun; a script has one loop or one trainer")
         return self._silo
 
-    def _check_cap(self, every: int) -> None:
+    def _warn_if_too_few_rounds(self, every: int) -> None:
         if math.isinf(self._length) or self._silo.task.kind == "finish":
             return
         needed = math.ceil(self._length / every)
@@ -168,49 +180,53 @@ class LoopRun(ScriptRun):
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._silo.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
-        has_next_round = self._last_of_round + 1 < self._length < math.inf and current.number != self._cap
+        has_next_round = self._last_of_round + 1 < self._length < math.inf and current.number != self._total_rounds
+        # If the exchange comes after the body's end, nothing of this round is left. One checkpoint then serves for both
+        # the update and the top of the next round.
         at_top = self._body_has_ended and has_next_round and not position.closing
-        self._top = folder if at_top else None
+        self._top_checkpoint = folder if at_top else None
         return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._silo, folder)
 
     def _save_top(self) -> None:
         """Saves the state between two rounds. That is before the next item is taken, which may draw random numbers."""
-        # The silo removes unknown folders between two tasks, so the training has to be the current one.
+        # The silo removes unknown folders between two tasks, so wait for the next training before writing one.
         if self._last_of_round + 1 < self._length and self._await_training() and self._silo.task.wants_top:
             position = LoopPosition(self._item, self._last_of_round, length=self._length)
             folder = new_folder(self._silo.checkpoints)
             with contextlib.suppress(NotSaved):  # the checkpoint of the last update is enough for a restart
                 self._kept.saver(position, self._silo, folder, may_link=True)()
-                self._top = folder
+                self._top_checkpoint = folder
 
     def _resume(self, saved: Checkpoint, numbered: Iterator[tuple[int, T]]) -> None:
-        """Takes the items that lie before the checkpoint, and restores it, or prepares for that."""
+        """Skips the items before the checkpoint. Restores it now, or once the script has reached its position."""
         checkpoint = saved.folder
-        position = self._kept.prepare(checkpoint, self._silo)
+        position = self._kept.restore_containers(checkpoint, self._silo)
         if self._length < position.length:
-            raise ScriptError(SHORTER)
+            raise ScriptError(FEWER_ITEMS)
         self._notice("resumed")
         if position.closing:
             self._closed_before_restart = True
             self._kept.restore(checkpoint, self._silo)
             return
         self._last_of_round = position.last
-        for _ in itertools.islice(numbered, position.item + saved.at_top):
+        next_item = position.item + 1 if saved.at_top else position.item
+        for _ in itertools.islice(numbered, next_item):
             pass
         if saved.at_top:
             self._kept.restore(checkpoint, self._silo)
         else:
-            self._resuming = Resuming(checkpoint, position.paused)
+            # The item's round is committed, so the script only passes through it, and nothing is sent.
+            self._pending_restore = PendingRestore(checkpoint, position.paused)
             self._round = ScriptRound(Work.SKIPPED)
 
     def _end_round(self, current: ScriptRound, metrics: Mapping[str, float]) -> None:
-        self._restore()
+        self._restore_if_pending()
         super()._end_round(current, metrics)
 
-    def _restore(self) -> None:
-        if self._resuming:
-            self._kept.restore(self._resuming.checkpoint, self._silo)
-            self._resuming = None
+    def _restore_if_pending(self) -> None:
+        if self._pending_restore:
+            self._kept.restore(self._pending_restore.checkpoint, self._silo)
+            self._pending_restore = None
 
 
 def weights_of(model: Any) -> Weights:

@@ -1,4 +1,4 @@
-"""What a script's process and its silo say to each other.
+"""The messages between a script's process and its silo's client process. `umbel.script.run` explains their order.
 
 The silo sends a task, and the script runs until it can answer it. In a real silo, the weights are in memory that both
 processes share. Other tensors, and those of a simulation, are sent one at a time. Messages are pickled: both processes
@@ -15,9 +15,9 @@ from typing import Literal, NamedTuple
 from umbel.sdk.reported_metrics import Remark
 
 STOP = "stop"  # from the silo: the round is about to close
-# From the script: send these tensors, and then None.
+# From the script: requests for tensors. The silo sends them one at a time, and then None.
 MODEL = "model"
-CORRECTION = "correction"
+CORRECTION = "correction"  # what an algorithm such as SCAFFOLD adds to each gradient
 SAVED = "saved"  # from the script, after `Trained`: the checkpoint is written
 
 
@@ -40,14 +40,16 @@ class ScriptTask:
     """What the silo wants next.
 
     Attributes:
-        rounds: The job's cap, or 0 if it is unknown.
+        rounds: spec.rounds.total, or 0 if it is unknown.
         names: The tensors that an ``initial`` task asks for, if not all.
         digest: That of the task's model.
         saved: What the script has saved with the last committed round. Only its first task has it.
         metrics: The names that the job has declared.
         published: The last published value of each metric.
         share: The part of its steps for which a simulated silo has time.
-        most_steps: If not 0, the training stops after so many.
+        most_steps: If not 0, the training stops after so many steps.
+        parameters: Those of the strategy.
+        plain_rate: The learning rate, if the strategy assumes plain SGD.
         watched: The strategy changes the gradients, or counts the optimizer's steps.
         needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
@@ -74,7 +76,8 @@ class ScriptTask:
 
 
 class RankPlace(NamedTuple):
-    """One of a silo's several ranks. ``local``: its number on its node. ``host``, ``port``: where the ranks meet."""
+    """One of a silo's several ranks. ``size``: the world size. ``local``: the local rank. ``host``, ``port``: the
+    address of their rendezvous."""
 
     rank: int
     size: int
@@ -84,7 +87,8 @@ class RankPlace(NamedTuple):
 
 
 class ModelDescription(NamedTuple):
-    """A script's model. ``tied`` has the names of each tensor, and ``addresses`` where torch keeps its values."""
+    """A script's model. ``tied``: for each tensor all its names, which are several for tied weights. ``addresses``:
+    each tensor's ``data_ptr`` in torch."""
 
     shapes: Mapping[str, tuple[int, ...]]
     tied: Sequence[Sequence[str]]
@@ -94,7 +98,7 @@ class ModelDescription(NamedTuple):
 
 
 class LoopReached(NamedTuple):
-    """The script has reached its loop, at ``place``. ``frozen`` has the digests of its frozen weights."""
+    """The script has reached its loop. ``place``: the file and line. ``frozen``: the digests of its frozen weights."""
 
     examples: int
     model: ModelDescription
@@ -117,7 +121,8 @@ class NamedArray(NamedTuple):
 class Trained(NamedTuple):
     """Follows the trained tensors. The script then writes the ``checkpoint``, while the update travels.
 
-    ``planned`` is 0 if unknown. ``paused``: the time was up. ``closing``: the tensors are from after the loop.
+    ``done``, ``planned``: steps; the latter is 0 if unknown. ``paused``: the time was up. ``corrected``: the names of
+    the tensors whose gradients have got the strategy's terms. ``closing``: the tensors are from after the loop.
     ``narrowed``: a weight that the script has in half precision, although the job's type is wider.
     """
 

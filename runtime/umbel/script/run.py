@@ -4,6 +4,17 @@ The script always holds one task, and runs until it can answer it. It then waits
 places: at the top of a round, between two steps at a deadline, in `exchange`, or in `report`. If an attempt is
 repeated, it answers again from where it stands, so nothing is trained twice.
 
+A round, with the task that the script holds meanwhile:
+
+    train r       the top of the round: the global model is loaded, and no step is made yet
+                  the steps; at a deadline the script pauses between two of them, and sends a partial update
+                  `exchange` answers with the weights, and loads the model of the next task
+    evaluate r    the validation; `report` answers with its metrics
+    train r + 1   this task brings the pooled metrics, which `report` returns
+
+The closing round is one more exchange after the loop, without a training. It averages what the scripts have loaded
+since, such as their best weights. "The silo" is the client's process, which talks to the server for the script.
+
 `ScriptRun` has what all scripts share. Its subclasses drive it: `LoopRun` from the script's own loop, `TrainerRun`
 from a trainer's callbacks, and `EvaluatingRun` in a test silo.
 """
@@ -98,9 +109,11 @@ class ScriptRound:
 
     Attributes:
         number: The job's number of the round, if its work counts.
-        watched: The strategy changes the gradients, or counts the optimizer's steps.
+        watched: The optimizers have hooks, since the strategy changes the gradients (FedProx, SCAFFOLD) or counts the
+            steps (FedNova).
         planned: The number of its steps, or 0 if that is unknown.
-        done_earlier: The steps that were made in earlier attempts.
+        done: The steps that were made so far.
+        done_earlier: Those of them that were made in earlier attempts.
         sent: The steps of the last update. If ``watched``, these are the optimizer's.
     """
 
@@ -120,18 +133,19 @@ class ScriptModel:
         self.weights = weights
         self._silo = silo
         self._task_digest = b""
-        self._own_digest = b""  # the script may hold the same model in other types
+        self._loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
 
     def load(self) -> None:
         """Writes the task's model into the weights."""
         self.weights.set(self._silo.fetch(MODEL))
         self._task_digest = self._silo.task.digest
-        self._own_digest = self.weights.digest()
+        self._loaded_digest = self.weights.digest()
 
     def was_loaded(self) -> bool:
         return bool(self._task_digest)
 
-    def is_of_task(self) -> bool:
+    def has_loaded_task_model(self) -> bool:
+        """Whether the last `load` was of the current task's model. The script may have changed the weights since."""
         return self._task_digest == self._silo.task.digest
 
     def differs_in_parameters(self) -> bool:
@@ -145,7 +159,7 @@ class ScriptModel:
 
     def has_changed(self) -> bool:
         """Whether the script has changed the weights since `load`."""
-        return self.was_loaded() and self.weights.digest() != self._own_digest
+        return self.was_loaded() and self.weights.digest() != self._loaded_digest
 
 
 class ScriptRun(ABC):
@@ -153,7 +167,8 @@ class ScriptRun(ABC):
 
     Attributes:
         started: The silo knows the script's model and its number of examples.
-        closes_by: What will need a closing round, if that is known in advance.
+        closes_by: The call or setting that will need a closing round, such as "load_best_model_at_end", if that is
+            known in advance.
     """
 
     _model: ScriptModel  # once it has started
@@ -165,9 +180,9 @@ class ScriptRun(ABC):
         self._stage = Stage.BEFORE_LOOP
         self._epoch = Epoch.TRAINING
         self._round: ScriptRound | None = None
-        self._cap = math.inf  # spec.rounds.total at the last training
-        self._closed_before_restart = False
-        self._closed_unchanged = False
+        self._total_rounds = math.inf  # spec.rounds.total at the last training
+        self._closed_before_restart = False  # an earlier process has done the closing round
+        self._closed_unchanged = False  # the closing round has sent the global model back as it came
         self._last_validation: tuple[bytes, Validated] | None = None  # with the digest of its model
         self._optimizer_hooks = contextlib.ExitStack()
 
@@ -198,6 +213,7 @@ class ScriptRun(ABC):
         description = weights.description
         digests = {name: frozen.digest(array) for name, array in weights.get(description.frozen)}
         silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
+        # The job's initial model comes from a run of the script too, which is asked for its weights here.
         while silo.task.kind == "initial":
             silo.answer(Nothing(), weights.get(silo.task.names or description.shapes))
 
@@ -212,7 +228,7 @@ class ScriptRun(ABC):
                 self._stage = Stage.AFTER_LOOP
 
     def end(self) -> None:
-        """The script has come to its end."""
+        """Tells the silo that the script has ended, with a notice if its last change of the weights was not sent."""
         with contextlib.suppress(ScriptError):  # it may have taken the model apart
             if self._model.has_changed():
                 closed_too_late = self._stage is Stage.CLOSED and self._silo.task.kind == "finish"
@@ -223,16 +239,16 @@ class ScriptRun(ABC):
 
     def _begin_round(self) -> ScriptRound | None:
         """Waits for a training, and loads its model. Returns None if the job has ended."""
-        goes_on = self._await_training()
+        has_training = self._await_training()
         task = self._silo.task
         if self.closes_by and not task.plain_mean:
             raise ScriptError(NO_CLOSING.format(self.closes_by))
-        if not self._model.is_of_task():
+        if not self._model.has_loaded_task_model():
             self._replace_weights()
-        if not goes_on:
-            self._notice("capped" if task.round >= self._cap else "stopped")
+        if not has_training:
+            self._notice("capped" if task.round >= self._total_rounds else "stopped")
             return None
-        self._cap = task.rounds
+        self._total_rounds = task.rounds
         if task.watched:
             self._model.weights.watch(task, self._silo.fetch(CORRECTION), self._optimizer_hooks)
         return ScriptRound(Work.COUNTS, task.round, task.watched)
@@ -244,38 +260,41 @@ class ScriptRun(ABC):
             self._silo.send(TopReached(folder))
 
     def _await_training(self) -> bool:
-        """Passes over the evaluations that the script has not made. Returns False if the job has ended."""
+        """Declines the evaluations that the script has not made. Returns False if the job has ended."""
         while self._silo.task.kind == "evaluate":
             self._silo.answer(Nothing())
         return self._silo.task.kind != "finish"
 
     def _replace_weights(self) -> None:
-        """Loads the task's model, and says if that undoes something."""
+        """Loads the task's model, with a notice if that overwrites weights that the script may rely on."""
         model = self._model
         if model.has_changed():
             self._notice("overwritten")
         if model.was_loaded() or self._silo.task.round != 1:
             model.load()
             return
+        # This is the start of round 1. The script may already have copied its own initial weights, as into an EMA.
         names = model.weights.description.shapes
-        as_made = model.weights.digest(names)
+        initial_digest = model.weights.digest(names)
         model.load()
-        if model.weights.digest(names) != as_made:
+        if model.weights.digest(names) != initial_digest:
             self._notice("other start")
 
     # ---- its steps
 
     def _allowed_steps(self, current: ScriptRound) -> float:
-        """Returns the step after which the task wants an answer. Without one, a real deadline may still come."""
+        """Returns the step after which the task wants an answer. If it is infinite, a deadline may still come."""
         task = self._silo.task
         allowed = task.most_steps or math.inf
+        # A simulated deadline: with 8 planned steps and time for a quarter, each attempt gets 2 more.
         if current.planned and task.share < 1:
             return min(allowed, current.done_earlier + math.ceil(current.planned * task.share))
         return allowed
 
     def _pause(self, current: ScriptRound) -> None:
         """Sends the work so far. Unless the round is attempted again, the rest of its steps is skipped."""
-        while self._send(current, {}, paused=True):
+        while self._send_update(current, {}, paused=True):
+            # Under secure aggregation, a sum that was unmasked may be repeated only with the same steps.
             wants_same_update = 0 < self._silo.task.most_steps <= current.sent
             if not wants_same_update:
                 current.done_earlier = current.done
@@ -288,7 +307,7 @@ class ScriptRun(ABC):
         """Sends the update until the round is committed, and loads the new model."""
         self._optimizer_hooks.close()
         if current.work is Work.COUNTS:
-            while self._send(current, metrics, paused=False):
+            while self._send_update(current, metrics, paused=False):
                 pass
         self._round = None
         self._model.load()
@@ -301,26 +320,38 @@ class ScriptRun(ABC):
             self._model.load()
         elif self._round:  # the script has left its loop in the middle of a round
             self._end_round(self._round, metrics)
-        elif not self._silo.task.plain_mean:  # even if this run could do without, so that a short trial finds it
+        elif not self._silo.task.plain_mean:
+            # It is refused even if the job has ended, so that a trial of few rounds finds the mistake.
             raise ScriptError(NO_CLOSING.format("`exchange` after the loop"))
         elif self._model.was_loaded() and self._await_training():
-            self._closed_unchanged = not self._model.has_changed()  # they are sent too: they belong in the mean
+            # Unchanged weights are sent too, since other silos may have changed theirs.
+            self._closed_unchanged = not self._model.has_changed()
             self._end_round(ScriptRound(Work.COUNTS, self._silo.task.round), metrics)
 
-    def _send(self, current: ScriptRound, metrics: Mapping[str, float], *, paused: bool) -> bool:
+    def _send_update(self, current: ScriptRound, metrics: Mapping[str, float], *, paused: bool) -> bool:
         """Sends the update. Returns whether the next task is another attempt at the same round."""
         silo = self._silo
+        # An epoch that the script has ended by itself is complete, even if its loader had more batches.
         planned = current.planned if paused else current.done
         closing = self._stage is Stage.CLOSED
         checkpoint, save = self._checkpoint(current, paused=paused)
-        trained = Trained(metrics, current.done, planned, paused, (), closing, checkpoint, self._model.weights.narrowed)
+        trained = Trained(
+            metrics=metrics,
+            done=current.done,
+            planned=planned,
+            paused=paused,
+            corrected=(),
+            closing=closing,
+            checkpoint=checkpoint,
+            narrowed=self._model.weights.narrowed,
+        )
         if current.watched:
-            trained = self._in_optimizer_steps(trained)
+            trained = self._convert_to_optimizer_steps(trained)
         current.sent = trained.done
         silo.answer(trained, self._model.weights.get(), save)
         return silo.task.kind == "train" and silo.task.round == current.number
 
-    def _in_optimizer_steps(self, trained: Trained) -> Trained:
+    def _convert_to_optimizer_steps(self, trained: Trained) -> Trained:
         """Counts the work in the optimizer's steps, which are fewer than the batches if gradients are accumulated."""
         steps, corrected, remarks = self._model.weights.watched()
         if not (steps or trained.paused):
@@ -330,14 +361,16 @@ class ScriptRun(ABC):
             self._silo.send(remark)
         planned = 0
         if trained.planned:
-            at_least = steps + 1 if trained.paused else steps
-            planned = max(at_least, round(trained.planned * steps / trained.done))
+            # If 6 of 20 batches took 3 steps, the plan was 10 steps. Rounding must not make partial work look complete.
+            min_planned = steps + 1 if trained.paused else steps
+            planned = max(min_planned, round(trained.planned * steps / trained.done))
         return trained._replace(done=steps, planned=planned, corrected=corrected)
 
     def _check_skipped_steps(self) -> None:
         """Raises ScriptError unless the round is one whose steps were all skipped, as in mixed precision."""
         task = self._silo.task
         fault = f"no torch optimizer has made a step, which {task.strategy} needs"
+        # Weights that have changed without an optimizer's step were trained where no hook could reach them.
         if self._model.differs_in_parameters():
             raise ScriptError(f"{fault}; use FedAvg")
         if task.needs_steps:
@@ -364,12 +397,16 @@ class ScriptRun(ABC):
             self._last_validation = (self._silo.task.digest, validated)
             self._epoch = Epoch.REPORTED
             self._answer_evaluations(validated)
+        # The script now holds the task after the evaluation, which has brought the pooled values.
         for name in metrics.keys() - self._silo.task.published.keys():
             self._silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
         return self._published(metrics)
 
     def _repeat_validation(self) -> None:
-        """After a closing round without a change, the script may have validated another module than it has sent."""
+        """Sends the earlier metrics of this model, after a closing round that has changed nothing.
+
+        The new metrics may be those of another module than the script has sent, as after ``model = torch.load(…)``.
+        """
         if self._last_validation and self._last_validation[0] == self._silo.task.digest:
             self._epoch = Epoch.REPORTED
             self._answer_evaluations(self._last_validation[1])
@@ -377,13 +414,15 @@ class ScriptRun(ABC):
             self._withhold("same closing")
 
     def _withhold(self, notice: str) -> None:
+        """Declines the evaluation. ``notice``: the reason, as a key of `NOTICES`."""
         self._epoch = Epoch.REPORTED
         self._notice(notice)
         self._answer_evaluations(Nothing())
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
+        """Gives the answer to each attempt at evaluating the loaded model, and declines those of other models."""
         while self._silo.task.kind == "evaluate":
-            self._silo.answer(answer if self._model.is_of_task() else Nothing())
+            self._silo.answer(answer if self._model.has_loaded_task_model() else Nothing())
 
     def _published(self, names: Iterable[str]) -> dict[str, float]:
         return {name: self._silo.task.published.get(name, math.nan) for name in names}
@@ -395,11 +434,12 @@ class ScriptRun(ABC):
             raise ScriptError(f"`{function}` is called outside the loop over `rounds`; move it inside")
 
     def _declared(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
+        """Returns the metrics as floats. Raises ScriptError for one that the job has not declared."""
         for name in metrics:
             if name not in self._silo.task.metrics:
                 raise ScriptError(f"`{function}` is given {name}, which the job lacks; add it to spec.metrics")
-        plain = {name: value.detach() if hasattr(value, "detach") else value for name, value in metrics.items()}
-        return {name: value if isinstance(value, Pooled) else float(value) for name, value in plain.items()}
+        detached = {name: value.detach() if hasattr(value, "detach") else value for name, value in metrics.items()}
+        return {name: value if isinstance(value, Pooled) else float(value) for name, value in detached.items()}
 
     def _notice(self, about: str) -> None:
         self._silo.remark(about, NOTICES[about])

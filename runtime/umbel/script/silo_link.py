@@ -1,4 +1,4 @@
-"""The script's end of the connection to its silo."""
+"""The script's end of the connection to its silo's client process. `messages` has what they exchange."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class SiloLink:
         self.shared: Mapping[str, Any] = {}
         self._connection = connection
         self._stopped = False
-        self._poll = select.poll()  # it is asked at every step, for which the connection's own is too slow
+        self._poll = select.poll()  # `is_stopped` runs at every step, for which `Connection.poll` is too slow
         self._poll.register(connection, select.POLLIN)
 
     def answer(
@@ -68,7 +68,7 @@ class SiloLink:
         """Answers the task, and waits for the next one. ``save`` writes the checkpoint that `Trained` names."""
         if isinstance(answer, LoopReached):
             self.at_loop()
-            if _torch_ranks() > self.ranks:
+            if _get_torch_world_size() > self.ranks:
                 raise ScriptError(OWN_RANKS)
         for name, array in tensors:
             if isinstance(answer, Trained) and name in self.shared:
@@ -79,6 +79,7 @@ class SiloLink:
         sys.stdout.flush()  # the process may be ended while it waits
         self.before_waiting()
         self.send(answer)
+        # The answer goes first, so that the silo uploads the update while the checkpoint is written.
         if save:
             save()
             self.send(SAVED)
@@ -86,9 +87,9 @@ class SiloLink:
         self._stopped = False
 
     def fetch(self, which: str) -> Iterator[tuple[str, Any]]:
-        """Yields the task's tensors. Copy them: they may be views of shared memory."""
+        """Yields the tensors of the task's MODEL or CORRECTION. Copy them: they may be views of shared memory."""
         self.send(which)
-        yield from iter(self._receive, None)
+        yield from iter(self._receive, None)  # until the silo sends None
         if which == MODEL:
             yield from self.shared.items()
 
@@ -97,17 +98,20 @@ class SiloLink:
         return [value]
 
     def remark(self, about: str, text: str) -> None:
+        """Sends a notice for the user. ``about``: a key for its kind."""
         self.send(Remark(about, text))
 
     def send(self, message: Message) -> None:
         self._connection.send(message)
 
     def is_stopped(self) -> bool:
-        """Whether the round is about to close. During a training, the silo sends nothing else by itself."""
+        """Whether the round is about to close."""
+        # During a training the silo sends only STOP unasked, so a waiting message need not be read.
         self._stopped = self._stopped or bool(self._poll.poll(0))
         return self._stopped
 
     def _receive(self) -> Any:
+        """Waits for the next message that is not STOP."""
         try:
             while isinstance(message := self._connection.recv(), str) and message == STOP:
                 self._stopped = True
@@ -116,6 +120,6 @@ class SiloLink:
         return message
 
 
-def _torch_ranks() -> int:
+def _get_torch_world_size() -> int:
     dist = sys.modules.get("torch.distributed")
     return dist.get_world_size() if dist and dist.is_available() and dist.is_initialized() else 1

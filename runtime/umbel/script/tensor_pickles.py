@@ -1,7 +1,8 @@
 """Pickles objects without their tensors, which go to a file one at a time and come back in the same way.
 
 torch's own pickling would hold a copy of every tensor until its end, and would load them all onto the GPU of rank 0.
-In place of a tensor, a pickle has a dict that says where its bytes are.
+In place of a tensor, a pickle has a reference, as its persistent ID. That is a dict with the ``dtype``, the ``shape``,
+and the ``offset`` of the bytes in the file. For torch it also has the order of the ``axes``, and the device as ``on``.
 """
 
 from __future__ import annotations
@@ -18,36 +19,37 @@ SMALL_BYTES = 4096  # a smaller array of NumPy stays in the pickle
 
 
 class TensorWriter:
-    """The tensors of several pickles. They must not change between `pickled` and `contents`."""
+    """The tensors of several pickles. They must not change between `dumps` and `contents`."""
 
     def __init__(self) -> None:
         self._tensors: list[Any] = []
-        self._places: dict[int, dict[str, Any]] = {}  # by the tensor's id
+        self._references: dict[int, dict[str, Any]] = {}  # by the tensor's id
         self._length = 0
 
-    def pickled(self, values: Iterable[Any]) -> bytes:
-        """The values can be loaded one after the other. What they share, they then share again."""
+    def dumps(self, values: Iterable[Any]) -> bytes:
+        """Pickles the values so that they can be loaded one after the other, and still share their common objects."""
         file = io.BytesIO()
         pickler = _Pickler(file, self)
         for value in values:
             pickler.dump(value)
         return file.getvalue()
 
-    def place_of(self, value: Any) -> dict[str, Any] | None:
-        """Takes a tensor, and returns what stands for it. Returns None for anything else."""
-        if id(value) in self._places:
-            return self._places[id(value)]
+    def register(self, value: Any) -> dict[str, Any] | None:
+        """Reserves room in the file for a tensor, and returns its reference. Returns None for anything else."""
+        if id(value) in self._references:
+            return self._references[id(value)]
         if _is_large_array(value):
-            place = {"dtype": value.dtype, "shape": value.shape}
+            reference = {"dtype": value.dtype, "shape": value.shape}
         elif _is_plain_tensor(value):
-            place = {"dtype": value.dtype, "shape": tuple(value.shape), "axes": _axes(value), "on": str(value.device)}
+            axes = _sort_axes_by_stride(value)
+            reference = {"dtype": value.dtype, "shape": tuple(value.shape), "axes": axes, "on": str(value.device)}
         else:
             return None
-        place["offset"] = self._length
+        reference["offset"] = self._length
         self._length += value.nbytes
         self._tensors.append(value)
-        self._places[id(value)] = place
-        return place
+        self._references[id(value)] = reference
+        return reference
 
     def contents(self) -> Iterator[memoryview]:
         """Yields the bytes of the file, tensor by tensor."""
@@ -55,7 +57,9 @@ class TensorWriter:
             if isinstance(tensor, np.ndarray):
                 yield _bytes_of(tensor).data
             else:
-                yield _bytes_of(tensor.permute(_axes(tensor)).cpu().resolve_conj().resolve_neg().contiguous()).data
+                in_memory_order = tensor.permute(_sort_axes_by_stride(tensor))
+                # torch may only have flagged a view as conjugated or negated, which its bytes would not show.
+                yield _bytes_of(in_memory_order.cpu().resolve_conj().resolve_neg().contiguous()).data
 
 
 class _Pickler(pickle.Pickler):
@@ -64,11 +68,11 @@ class _Pickler(pickle.Pickler):
         self._writer = writer
 
     def persistent_id(self, value: Any) -> Any:
-        return self._writer.place_of(value)
+        return self._writer.register(value)
 
 
 class TensorUnpickler(pickle.Unpickler):
-    """Reads a result of `TensorWriter.pickled`, one value with each `load`.
+    """Reads a result of `TensorWriter.dumps`, one value with each `load`.
 
     Attributes:
         gpu: The number of the GPU for a tensor that was on one; None for the same as before.
@@ -82,37 +86,39 @@ class TensorUnpickler(pickle.Unpickler):
         self.on_cpu = False
         self._loaded: dict[int, Any] = {}  # by offset
 
-    def persistent_load(self, place: Any) -> Any:
-        offset = place["offset"]
+    def persistent_load(self, reference: Any) -> Any:
+        offset = reference["offset"]
         if offset not in self._loaded:
             self._file.seek(offset)
-            self._loaded[offset] = self._tensor(place) if "on" in place else self._array(place)
+            self._loaded[offset] = self._read_tensor(reference) if "on" in reference else self._read_array(reference)
         return self._loaded[offset]
 
-    def _array(self, place: dict[str, Any]) -> Any:
-        array = np.empty(place["shape"], place["dtype"])
+    def _read_array(self, reference: dict[str, Any]) -> Any:
+        array = np.empty(reference["shape"], reference["dtype"])
         self._file.readinto(_bytes_of(array))
         return array
 
-    def _tensor(self, place: dict[str, Any]) -> Any:
+    def _read_tensor(self, reference: dict[str, Any]) -> Any:
         torch = sys.modules["torch"]
-        stored = torch.empty([place["shape"][axis] for axis in place["axes"]], dtype=place["dtype"], device="cpu")
+        axes = reference["axes"]
+        stored = torch.empty([reference["shape"][axis] for axis in axes], dtype=reference["dtype"], device="cpu")
         self._file.readinto(_bytes_of(stored))
-        tensor = stored.permute(np.argsort(place["axes"]).tolist())
-        device = torch.device(place["on"])
-        return tensor if self.on_cpu or device.type == "cpu" else tensor.to(device_of_today(device, self.gpu))
+        # argsort inverts the permutation: channels_last is stored by the axes (0, 2, 3, 1), which (0, 3, 1, 2) undoes.
+        tensor = stored.permute(np.argsort(axes).tolist())
+        device = torch.device(reference["on"])
+        return tensor if self.on_cpu or device.type == "cpu" else tensor.to(map_saved_device(device, self.gpu))
 
 
-def device_of_today(saved: Any, gpu: int | None) -> Any:
+def map_saved_device(saved: Any, gpu: int | None) -> Any:
     """Returns the device for a tensor that was on the GPU ``saved``. This process may have others, or none."""
     torch = sys.modules["torch"]
     index = (saved.index or 0) if gpu is None else gpu
     if saved.type not in ("cuda", "xpu", "mps"):  # a plugin's, which only its own library can count
         return saved if gpu is None else torch.device(saved.type, gpu)
     for kind in ("cuda", "xpu"):
-        gpus = getattr(torch, kind)
-        if gpus.is_available():
-            return torch.device(kind, index if index < gpus.device_count() else 0)
+        backend = getattr(torch, kind)
+        if backend.is_available():
+            return torch.device(kind, index if index < backend.device_count() else 0)
     return torch.device("mps" if torch.backends.mps.is_available() else "cpu")
 
 
@@ -123,6 +129,7 @@ def _is_large_array(value: Any) -> bool:
 
 
 def _is_plain_tensor(value: Any) -> bool:
+    """Whether a reference and the bytes describe the value fully. Other tensors are left to torch's own pickling."""
     torch = sys.modules.get("torch")
     if not torch or type(value) is not torch.Tensor or value.layout != torch.strided:
         return False
@@ -130,7 +137,7 @@ def _is_plain_tensor(value: Any) -> bool:
     return not is_special and value.numel() > 0
 
 
-def _axes(tensor: Any) -> list[int]:
+def _sort_axes_by_stride(tensor: Any) -> list[int]:
     """Returns the axes in the order of their memory. A fused optimizer needs it back, as with channels_last."""
     return sorted(range(tensor.dim()), key=lambda axis: -tensor.stride(axis))
 
@@ -138,5 +145,6 @@ def _axes(tensor: Any) -> list[int]:
 def _bytes_of(contiguous: Any) -> Any:
     if isinstance(contiguous, np.ndarray):
         return contiguous.reshape(-1).view(np.uint8)
+    # A tensor of one element is contiguous with any stride, but viewing it as bytes needs the stride 1.
     flat = contiguous.as_strided([contiguous.numel()], [1])
     return flat.view(sys.modules["torch"].uint8).numpy()

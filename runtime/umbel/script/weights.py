@@ -16,7 +16,7 @@ from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import is_float
 
-Named = Iterable[tuple[str, Any]]
+Named = Iterable[tuple[str, Any]]  # NumPy arrays with their names
 
 
 def digest_of(arrays: Named) -> bytes:
@@ -31,7 +31,7 @@ class Weights(ABC):
 
     description: ModelDescription
     narrowed = ""  # see `Trained`
-    _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name
+    _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name; empty before the first `set`
 
     @abstractmethod
     def _get(self, names: Collection[str]) -> Named: ...
@@ -49,19 +49,22 @@ class Weights(ABC):
             if is_float(array.dtype) != is_float(dtype):
                 remedy = "give it one type from the start, as with 0.0 in place of 0"
                 raise ScriptError(f"{name!r} is {array.dtype}, but {dtype} in the job's model; {remedy}")
-            if is_float(dtype) and array.itemsize == 2 < dtype.itemsize and name not in self.description.buffers:
+            loses_precision = is_float(dtype) and array.itemsize == 2 and dtype.itemsize > 2
+            if loses_precision and name not in self.description.buffers:
                 self.narrowed = self.narrowed or name
             yield name, array
 
     def set(self, arrays: Named) -> None:
+        """Writes the job's model into the tensors, and remembers its names and dtypes."""
         dtypes: dict[str, np.dtype[Any]] = {}
 
-        def noted() -> Named:
+        # The arrays arrive one at a time, and a list of them would be a second copy of the model.
+        def record_dtypes() -> Named:
             for name, array in arrays:
                 dtypes[name] = array.dtype
                 yield name, array
 
-        self._set(noted())
+        self._set(record_dtypes())
         self._dtypes = dict(sorted(dtypes.items()))
 
     def digest(self, names: Collection[str] = ()) -> bytes:
@@ -71,7 +74,8 @@ class Weights(ABC):
         """Raises ScriptError if an optimizer among these objects trains a tensor that the model lacks."""
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
-        """Adds the strategy's terms to the gradients of the optimizers' steps, and counts these."""
+        """Hooks into the optimizers until ``until`` is closed. The hooks count the steps, and add the strategy's terms
+        to the gradients: the proximal term, and ``correction``."""
         raise ScriptError(f"{task.strategy} needs a torch module; use another strategy, or `federate`")
 
     def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
@@ -84,10 +88,11 @@ class TreeWeights(Weights):
 
     def __init__(self, tree: MutableMapping[str, Any]) -> None:
         self._tree = tree
-        shapes = {name: np.shape(leaf) for name, leaf in self._leaves().items()}
+        shapes = {name: np.shape(leaf) for name, leaf in self._flatten().items()}
         self.description = ModelDescription(shapes, [[name] for name in shapes])
 
-    def _leaves(self) -> dict[str, Any]:
+    def _flatten(self) -> dict[str, Any]:
+        """Returns the leaves by their paths, such as "dense.kernel"."""
         jax = sys.modules.get("jax")
         if jax:
             paths = jax.tree.leaves_with_path(dict(self._tree))
@@ -98,21 +103,25 @@ class TreeWeights(Weights):
         return dict(self._tree)
 
     def _get(self, names: Collection[str]) -> Named:
-        leaves = self._leaves()
+        leaves = self._flatten()
         changed = leaves.keys() ^ self.description.shapes.keys()
         if changed:
             raise ScriptError(f"the model has gained or lost {min(changed)!r}; make all its arrays before `rounds`")
         return ((name, np.asarray(leaves[name])) for name in names)
 
     def _set(self, arrays: Named) -> None:
-        leaves = self._leaves()
+        leaves = self._flatten()
         jax = sys.modules.get("jax")
         for name, array in arrays:
-            own = leaves[name]
-            if isinstance(own, np.ndarray) and own.flags.writeable:
-                own[...] = array
-            elif jax and isinstance(own, jax.Array):
-                leaves[name] = jax.device_put(array.astype(own.dtype), own.sharding)
+            leaf = leaves[name]
+            if isinstance(leaf, np.ndarray) and leaf.flags.writeable:
+                leaf[...] = array
+            elif jax and isinstance(leaf, jax.Array):
+                leaves[name] = jax.device_put(array.astype(leaf.dtype), leaf.sharding)
             else:
-                leaves[name] = array.astype(np.asarray(own).dtype)[()]
-        self._tree.update(jax.tree.structure(dict(self._tree)).unflatten(list(leaves.values())) if jax else leaves)
+                leaves[name] = array.astype(np.asarray(leaf).dtype)[()]  # [()] turns a 0-d array into a scalar
+        # JAX arrays and scalars are immutable, so their replacements go into the script's own dict.
+        if jax:
+            self._tree.update(jax.tree.structure(dict(self._tree)).unflatten(list(leaves.values())))
+        else:
+            self._tree.update(leaves)
