@@ -229,7 +229,9 @@ def compile_kernel(name: str, dtype: str) -> Callable[..., Any]:
         return writes(element, dimensions).copy(readonly=True)
 
     weight = uint16 if dtype == "bfloat16" else float32
-    values, codes, number = writes(float32), writes(uint8), types.float64
+    values = writes(float32)
+    codes = writes(uint8)
+    number = types.float64
     update_blocks = (reads(weight, 2), reads(weight, 2), writes(uint16, 2), writes(uint8, 2))
     signatures: dict[Callable[..., Any], tuple[Any, ...]] = {
         encode_update: (*update_blocks, types.float32, values, values, codes),

@@ -103,7 +103,8 @@ class Difference:
                 itemsize = segment.update_dtype.itemsize
                 part = slice((first - segment.update_offset) // itemsize, (last - segment.update_offset) // itemsize)
                 out = self._frame[first - start : last - start].view(segment.update_dtype)
-                result, received = segment.of_model(local)[part], segment.of_model(model)[part]
+                result = segment.of_model(local)[part]
+                received = segment.of_model(model)[part]
                 _write_update(segment, result, received, out, gradients=gradients, buffer_values=buffer_values)
             yield self._frame[: stop - start].data
 

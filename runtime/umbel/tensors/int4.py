@@ -62,7 +62,8 @@ def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> flo
     if size == loops.BLOCK:  # the fused loop takes as many blocks as it can
         done = loops.decode(data, into)
         data[: done.bytes] = 0
-        data, into = data[done.bytes :], into[done.values :]
+        data = data[done.bytes :]
+        into = into[done.values :]
         if not len(data):
             return 0.0
     rows = data.reshape(-1, block_length(size))

@@ -63,7 +63,9 @@ def _advance_encoded(master: NDArray[Any], values: NDArray[Any], encoded: Flat) 
     done = loops.advance_weights(master, values, encoded)
     if done.values == len(values):
         return True
-    master, values, encoded = master[done.values :], values[done.values :], encoded[done.bytes :]
+    master = master[done.values :]
+    values = values[done.values :]
+    encoded = encoded[done.bytes :]
     encoded[:] = codecs.encode_values(INT4, master - values.astype(master.dtype, copy=False))
     # The weights move only by what the silos will decode. The rest stays in the master, for the next difference.
     _add_decoded(encoded, values)
@@ -74,7 +76,8 @@ def _add_decoded(encoded: Flat, values: NDArray[Any]) -> None:
     done = loops.add_difference(encoded, values)
     if done.values == len(values):
         return
-    values, encoded = values[done.values :], encoded[done.bytes :]
+    values = values[done.values :]
+    encoded = encoded[done.bytes :]
     working_dtype = np.float64 if values.dtype == np.float64 else np.float32
     with np.errstate(all="ignore"):
         total: NDArray[Any] = values.astype(working_dtype, copy=False)
