@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
+from umbel.common.console_table import format_table
+
 
 def show(rows: list[list[Any]]) -> None:
     """Prints the rows with aligned columns. The first row is the header."""
-    if rows:
-        widths = [max(len(str(row[n])) for row in rows) for n in range(len(rows[0]))]
-        for row in rows:
-            click.echo("  ".join(str(cell).ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+    for line in format_table([list(map(str, row)) for row in rows]):
+        click.echo(line)

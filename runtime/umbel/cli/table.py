@@ -11,6 +11,7 @@ import pydantic
 import yaml
 
 from umbel.cli.options import Manifest
+from umbel.common.console_table import format_table
 from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.yaml_io import Loader
@@ -121,6 +122,5 @@ def _aligned(rows: Sequence[Sequence[str]]) -> None:
     rows = [
         ["".join(character if character.isprintable() else "?" for character in cell) for cell in row] for row in rows
     ]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        click.echo("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+    for line in format_table(rows):
+        click.echo(line)

@@ -16,6 +16,7 @@ import click
 from umbel.cli.options import OUT
 from umbel.client import own_metrics
 from umbel.common import kept_log
+from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
 from umbel.errors import CliError
 from umbel.provenance.record_file import name_record, parse_record
@@ -82,9 +83,8 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     for index, each in enumerate(found):
         values = (column[index] for _, column in table)
         rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        click.echo("  ".join(map(str.rjust, row, widths)))
+    for line in format_table(rows, right_from=0):
+        click.echo(line)
 
 
 def _trained_alone(state: StoredClientState) -> Mapping[int, Mapping[str, float]]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from umbel.analytics.report import by_silo, describe_tables, model_tables, survival_tables
 from umbel.analytics.report.wording import Json, ReportTable, Wording
+from umbel.common.console_table import format_table
 
 TABLES = {
     "describe": describe_tables.tables,
@@ -38,8 +39,4 @@ def _align_columns(table: ReportTable) -> Iterator[str]:
     if not table.rows:
         return
     rows = [[f" {first}" if first.startswith(" ") else first, *rest] for first, *rest in (table.head, *table.rows)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for index, row in enumerate(rows):
-        yield "   ".join([row[0].ljust(widths[0]), *map(str.rjust, row[1:], widths[1:])]).rstrip()
-        if index == 0:
-            yield "-" * (sum(widths) + 3 * (len(widths) - 1))
+    yield from format_table(rows, right_from=1, gap=3, underline_header=True)
