@@ -31,7 +31,14 @@ from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.planning.noise_plan import noise_plan
 from umbel.runner.planning.option_checks import for_rounds
 from umbel.runner.planning.pool_size import describe_population
-from umbel.runner.progress import PlainPresenter, Presenter, QuietPresenter, TerminalPresenter, measured
+from umbel.runner.progress import (
+    PlainPresenter,
+    Presenter,
+    QuietPresenter,
+    TerminalPresenter,
+    describe_results,
+    measured,
+)
 from umbel.runner.reporting import scaling
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
 from umbel.runner.simulated.simulation import SimulationResult, simulate
@@ -157,6 +164,8 @@ def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResu
         click.echo(f"Failed: {ended.reason}", err=True)
     else:
         click.echo(f"{ended.outcome}: {measured(ended.rounds, ended.recent)}")
+    for line in describe_results(records.read_initial(run.initial_evaluation), ended.recent):
+        click.echo(line)
     for line in scaling_lines(scaling(run, plan.job)):
         click.echo(line)
     if any(record.by_silo or record.external for record in ended.recent):

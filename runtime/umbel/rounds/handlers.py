@@ -188,7 +188,7 @@ def _declined(state: State, event: ev.Declined) -> None:
         evaluation = state.open_evaluation(event.round, event.attempt)
         if evaluation is None:
             return
-        evaluation.decline(event.silo)
+        evaluation.decline(event.silo, event.reason)
     else:
         attempt = state.attempt_for(event.silo, event.round, event.attempt)
         if attempt is None:

@@ -64,8 +64,11 @@ class RoundSettings:
         return self.evaluate_every > 0 and within
 
     def is_candidate(self, version: int) -> bool:
-        """Whether ``model.keep`` or ``stopWhen`` may make this version of the model a result of the job."""
-        return self._selects and version > 0 and version % self.evaluate_every == 0
+        """Whether ``model.keep`` or ``stopWhen`` may make this version of the model a result of the job, or
+        ``evaluation.initial`` compares the results with it."""
+        if version == 0:
+            return bool(self._spec.evaluation.initial)
+        return self._selects and version % self.evaluate_every == 0
 
     def is_result(self, version: int) -> bool:
         """Whether this version is the last one, or a candidate."""
