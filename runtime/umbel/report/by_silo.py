@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from umbel.common.console_table import format_table
 from umbel.core.silo_results import accuracy_interval
 from umbel.privacy.counts import ACCURACY
 from umbel.report.models import name_model, select_results
@@ -77,7 +78,7 @@ def by_silo_sections(records: Sequence[Record]) -> Iterator[str]:
 def by_silo_lines(records: Sequence[Record]) -> Iterator[str]:
     for record in shown_records(records):
         rows = rows_of(record)
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         model = f", round {record.round}" + (" (the best model)" if record.best else "")
         yield f"{_title(record, model)}:"
-        yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows) if rows[1:] else ["  none"]
+        lines = format_table(rows) if len(rows) > 1 else ["none"]
+        yield from (f"  {line}" for line in lines)

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from umbel.common import silo_rows
+from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.report.units import describe_times_left, in_rounds
@@ -138,9 +139,7 @@ def _table(rows: list[Object], shown: int) -> Iterator[str]:
     for row in ordered[:shown]:
         problem = ": ".join(filter(None, (row.get("failure"), row.get("exception") or row.get("reason"))))
         cells.append((row["name"], row["state"], row.get("rounds") or "-", _printable(problem) or "-"))
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    for line in cells:
-        yield "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
+    yield from format_table(cells)
     others = Counter(row["state"] for row in ordered[shown:])
     if others:
         yield f"and {', '.join(f'{count} {state}' for state, count in sorted(others.items()))}; --all lists them"
