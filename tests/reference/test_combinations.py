@@ -247,7 +247,7 @@ FAULTS = {
         Case("FedAdam", dtype="bfloat16"),
         (RoundAggregation, "finish", lambda self, model, out, masters: FINISH(self, model, out)),
     ),
-    "a member's update gets too little noise": (Case(noise="Member"), (member_dp, "ROUNDING", 1.0)),
+    "a member's update gets too little noise": (Case(noise="Member"), (member_dp, "ROUNDING_MARGIN", 1.0)),
     "a continued job forgets the private parameters": (
         Case(private=True, continued=True),
         (ClientFiles, "_take_over", lambda self, earlier: None),

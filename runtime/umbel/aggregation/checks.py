@@ -21,7 +21,7 @@ OUT_OF_RANGE = "OUT_OF_RANGE"
 INTEGER_BOUND = 2**53  # for the change of an integer, so that it is exact as a float64
 
 # Rounding never makes the float32 sum of squares of a block smaller than this part of the true one.
-ROUNDING = 0.99
+ROUNDING_MARGIN = 0.99
 
 
 @value
@@ -72,7 +72,7 @@ def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> 
             for start in range(0, region.count, BLOCK):
                 block = widened(values[:, start : start + BLOCK])
                 squares += np.vecdot(block, block)
-    safe_square = ROUNDING * max_abs * max_abs
+    safe_square = ROUNDING_MARGIN * max_abs * max_abs
     return [
         ValueCheck(math.sqrt(square), None) if square <= safe_square else examine(updates[row], layout, max_abs)
         for row, square in enumerate(squares.tolist())
@@ -98,7 +98,7 @@ def _check_limit(block: NDArray[np.generic], limit: float) -> tuple[float, str |
         return 0.0, OUT_OF_RANGE if beyond else None
     block = widened(block)
     square = float(np.dot(block, block))
-    if square < ROUNDING * limit * limit:
+    if square < ROUNDING_MARGIN * limit * limit:
         return square, None
     if not np.isfinite(block).all():
         return square, NOT_FINITE

@@ -36,7 +36,7 @@ EXPLANATIONS = {
 }
 
 
-def unexplained(kinds: Iterable[str], explained: set[str]) -> Iterator[str]:
+def explain_once(kinds: Iterable[str], explained: set[str]) -> Iterator[str]:
     """Yields the explanation of each kind that is not in ``explained`` yet, and adds the kind to it."""
     for kind in kinds:
         if kind in EXPLANATIONS and kind not in explained:

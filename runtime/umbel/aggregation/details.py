@@ -19,7 +19,7 @@ MAX_GROUPS = 20  # of scores, for the ROC and calibration curves
 MAX_CLASSES = 12  # in a confusion matrix, which every round's record carries
 
 
-def details(kind: str, sums: Sums, min_count: int) -> dict[str, Any]:
+def compute_details(kind: str, sums: Sums, min_count: int) -> dict[str, Any]:
     """Returns what may be shown of a metric. ``kind``, ``sums``: see `umbel.sdk.pooled`."""
     if kind in pooled.FOUR_NUMBERS:
         return {}

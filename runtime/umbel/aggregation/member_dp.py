@@ -15,7 +15,7 @@ from fractions import Fraction
 import numpy as np
 
 from umbel.aggregation.accumulator import Accumulator
-from umbel.aggregation.checks import ROUNDING
+from umbel.aggregation.checks import ROUNDING_MARGIN
 from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, MetricTotal, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.strategy import Floats, RoundStart
 from umbel.job import FederatedJob
@@ -53,7 +53,7 @@ def deviation(noise: Noise) -> float:
 
     An update's norm is computed in float32, so a clipped update may be a little longer than the bound.
     """
-    return noise.training()[0].noise_multiplier * noise.terms.clip / math.sqrt(ROUNDING)
+    return noise.training()[0].noise_multiplier * noise.terms.clip / math.sqrt(ROUNDING_MARGIN)
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
-from umbel.aggregation.details import details
+from umbel.aggregation.details import compute_details
 from umbel.sdk import pooled
 
 NOT_FINITE = "not_finite"
@@ -33,12 +33,13 @@ REASONS = (NOT_FINITE, UNDECLARED, BELOW_MIN_COHORT, BELOW_MIN_EXAMPLES, REPEATE
 
 @dataclass(frozen=True, slots=True)
 class Floors:
-    """The fewest members and examples that must be behind a released value."""
+    """The privacy thresholds: the fewest members and examples that must be behind a released value."""
 
     min_cohort: int
     min_examples: int
 
     def fault(self, members: int, examples: int) -> str | None:
+        """Returns the reason to withhold a value with so many behind it; None if there are enough."""
         if members < self.min_cohort:
             return BELOW_MIN_COHORT
         return BELOW_MIN_EXAMPLES if examples < self.min_examples else None
@@ -46,7 +47,7 @@ class Floors:
 
 @dataclass
 class Rounding:
-    """What rounding has changed in the updates that came encoded. ``squares``, ``errors``: the sums of the squares of
+    """The quantization error of a round's compressed updates. ``squares``, ``errors``: the sums of the squares of
     their values, and of the errors."""
 
     members: int = 0
@@ -63,8 +64,8 @@ class Rounding:
             self.errors += errors
 
     def released(self, floors: Floors) -> float | None:
-        """Returns the error as a part of the updates' norm. Some silos may send whole updates, so that the thresholds
-        are for those alone that do not."""
+        """Returns the error relative to the updates' norm; None if it is withheld. Silos that send uncompressed updates
+        do not count toward the thresholds."""
         if not self.squares or floors.fault(self.members, self.examples):
             return None
         return math.sqrt(self.errors / self.squares)
@@ -76,7 +77,7 @@ class ReleasedMetrics:
 
     ``examples``: the number of examples behind them; None if it is withheld. ``withheld``: how many values were
     withheld, by one of `REASONS`. ``clipped``: how many silos' values were clipped, by the metric's name. ``infinite``:
-    metrics that were infinite in at least ``minCohort`` silos and finite in none. ``pooled``: the `details` of each
+    metrics that were infinite in at least ``minCohort`` silos and finite in none. ``pooled``: the details of each
     released metric of the pooled data. ``noise``: under differential privacy, the standard deviation of each value.
     """
 
@@ -100,23 +101,28 @@ class MetricTotal:
     clipped: int = 0
     infinite: int = 0  # silos whose value was too large for a float, which differs from NaN
     kinds: set[str] = field(default_factory=set)  # of pooled metrics; empty text for a mean
-    cells: Counter[int] = field(default_factory=Counter)
+    cells: Counter[int] = field(default_factory=Counter)  # of a pooled metric; see `umbel.sdk.pooled`
 
-    def pool(self, examples: int, value: pooled.Pooled) -> None:
+    def add_pooled(self, examples: int, value: pooled.Pooled) -> None:
         terms = pooled.terms(value.kind, value.cells)
         self.members += 1
+        # The metric may cover only some examples, or many pixels of each. The thresholds get the smaller number.
         self.examples += min(examples, pooled.size_of(value.kind, terms))
         self.kinds.add(value.kind)
         self.cells.update(terms)
 
     def value(self, low: float, high: float) -> float:
         (kind,) = self.kinds
-        return min(max(pooled.value_of(kind, self.cells), low), high) if kind else float(self.total / self.examples)
+        if kind:
+            return min(max(pooled.value_of(kind, self.cells), low), high)
+        return float(self.total / self.examples)  # each silo's value was clipped already
 
-    def details(self, least: int) -> dict[str, Any]:
-        """Several labels for one example, such as pixels, are not independent, and one example could fill a cell."""
+    def details(self, min_count: int) -> dict[str, Any]:
+        """Returns a pooled metric's interval and counts, if it has one label for each example."""
         (kind,) = self.kinds
-        shown = details(kind, self.cells, least) if pooled.size_of(kind, self.cells) == self.examples else {}
+        # Several labels for one example, such as pixels, are not independent, and one example could fill a cell.
+        has_one_label_each = pooled.size_of(kind, self.cells) == self.examples
+        shown = compute_details(kind, self.cells, min_count) if has_one_label_each else {}
         return shown | {"coarse": True} if pooled.has_coarse_bins(kind, self.cells) else shown
 
 
@@ -144,20 +150,20 @@ class Reducer:
                 self.dropped[UNDECLARED] += 1
                 continue
             if isinstance(value, pooled.Pooled) and value.cells:  # a mean without values is NaN, and no member
-                self.sums[name].pool(examples, value)
+                self.sums[name].add_pooled(examples, value)
                 continue
             low, high = self.ranges[name]
-            counted = min(max(value, low), high)
-            sum_ = self.sums[name]
-            if not math.isfinite(counted):
+            clipped = min(max(value, low), high)  # NaN stays NaN
+            metric = self.sums[name]
+            if not math.isfinite(clipped):
                 self.dropped[NOT_FINITE] += 1
-                sum_.infinite += value == math.inf
+                metric.infinite += value == math.inf
                 continue
-            sum_.kinds.add("")
-            sum_.members += 1
-            sum_.examples += examples
-            sum_.total += examples * Fraction(counted)
-            sum_.clipped += counted != value
+            metric.kinds.add("")
+            metric.members += 1
+            metric.examples += examples
+            metric.total += examples * Fraction(clipped)
+            metric.clipped += clipped != value
 
 
 class Releaser:
@@ -186,25 +192,28 @@ class Releaser:
         withheld = Counter(reducer.dropped)
         values: dict[str, float] = {}
         clipped: dict[str, int] = {}
-        least = self._floors.min_cohort
-        infinite = frozenset(name for name, s in reducer.sums.items() if not s.members and s.infinite >= least)
-        for name, sum_ in sorted(reducer.sums.items()):
-            if not sum_.members:
-                continue
-            fault = self._floors.fault(sum_.members, sum_.examples)
-            if fault is None and self._released.get((phase, name), -1) >= version:
-                fault = REPEATED
-            if fault is not None or len(sum_.kinds) > 1:
-                withheld[fault or INCONSISTENT] += 1
-            elif not math.isfinite(value := sum_.value(*self._ranges[name])):
+        infinite = set()
+        for name, metric in sorted(reducer.sums.items()):
+            if not metric.members:
+                if metric.infinite >= self._floors.min_cohort:
+                    infinite.add(name)
+            elif reason := self._find_reason_to_withhold(phase, version, name, metric):
+                withheld[reason] += 1
+            elif not math.isfinite(value := metric.value(*self._ranges[name])):
                 withheld[NOT_FINITE] += 1
             else:
                 values[name] = value
-                if sum_.clipped:
-                    clipped[name] = sum_.clipped
+                if metric.clipped:
+                    clipped[name] = metric.clipped
         self.remember(phase, version, values)
-        above = self._floors.fault(reducer.members, reducer.examples) is None
-        shown = {
-            name: total.details(self._floors.min_examples) for name in values if (total := reducer.sums[name]).cells
-        }
-        return ReleasedMetrics(values, reducer.examples if above else None, withheld, clipped, infinite, shown)
+        examples = None if self._floors.fault(reducer.members, reducer.examples) else reducer.examples
+        min_count = self._floors.min_examples
+        details = {name: reducer.sums[name].details(min_count) for name in values if reducer.sums[name].cells}
+        return ReleasedMetrics(values, examples, withheld, clipped, frozenset(infinite), details)
+
+    def _find_reason_to_withhold(self, phase: str, version: int, name: str, metric: MetricTotal) -> str | None:
+        if reason := self._floors.fault(metric.members, metric.examples):
+            return reason
+        if self._released.get((phase, name), -1) >= version:
+            return REPEATED
+        return INCONSISTENT if len(metric.kinds) > 1 else None

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from umbel.aggregation.departures import unexplained
+from umbel.aggregation.departures import explain_once
 from umbel.client import notices
 from umbel.job import FederatedJob
 from umbel.rounds import reasons
@@ -112,7 +112,7 @@ class AdvisingPresenter:
         for record in self._rounds.new(status):
             if record.below_threshold and self._is_new("withheld"):
                 yield self._threshold(record.invited)
-            yield from (f"round {record.round}: {text}" for text in unexplained(record.departures, self._once))
+            yield from (f"round {record.round}: {text}" for text in explain_once(record.departures, self._once))
         if status.message.endswith(WARNINGS) and self._is_new(UNCHANGED):
             yield status.message
 

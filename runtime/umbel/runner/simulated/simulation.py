@@ -13,7 +13,7 @@ from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
-from umbel.aggregation.departures import unexplained
+from umbel.aggregation.departures import explain_once
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.common import files
@@ -332,7 +332,7 @@ class _Progress:
     def _take(self, record: records.Record) -> None:
         self._recent.append(record)
         self._unseen += 1
-        for text in unexplained(record.departures, self._explained):
+        for text in explain_once(record.departures, self._explained):
             self._presenter.note(f"round {record.round}: {text}")
         if record.below_threshold and not self._simulator.clients.plan.baseline:
             privacy = self._simulator.clients.plan.job.spec.privacy

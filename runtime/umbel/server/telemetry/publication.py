@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from umbel.aggregation.departures import unexplained
+from umbel.aggregation.departures import explain_once
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING
@@ -184,7 +184,7 @@ class Publication:
         self._log(
             "round", round=record.round, attempt=record.attempt, outcome=record.outcome, seconds=seconds, **fields
         )
-        for text in unexplained(record.departures, self._explained):
+        for text in explain_once(record.departures, self._explained):
             self._log("departure", round=record.round, message=text)
 
     def withdraw(self, record: RoundRecord) -> None:
