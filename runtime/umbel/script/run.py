@@ -389,6 +389,8 @@ class ScriptRun(ABC):
         if self._epoch is Epoch.REPORTED:
             raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
         validated = Validated(examples, self._declared("report", metrics))
+        # Round 0 is evaluated only in a job without training. Its test silos get no pooled values, and need none.
+        only_evaluates = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
         if self._model.has_changed():
             self._withhold("other weights")
         elif self._closed_unchanged:
@@ -398,8 +400,9 @@ class ScriptRun(ABC):
             self._epoch = Epoch.REPORTED
             self._answer_evaluations(validated)
         # The script now holds the task after the evaluation, which has brought the pooled values.
-        for name in metrics.keys() - self._silo.task.published.keys():
-            self._silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
+        if not only_evaluates:
+            for name in metrics.keys() - self._silo.task.published.keys():
+                self._silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
         return self._published(metrics)
 
     def _repeat_validation(self) -> None:
