@@ -21,29 +21,30 @@ class StoredBudget:
 
     def __init__(self, state: Path, plan: BudgetPlan) -> None:
         self._path = state / FILE
-        self._most = {"trainings": plan.trainings, "evaluations": plan.evaluations}
-        self._spent: dict[str, int] | None = None
+        self._max_attempts = {"trainings": plan.trainings, "evaluations": plan.evaluations}
+        self._spent: dict[str, int] | None = None  # None without a file, until a task names the round
         try:
             stored = json.loads(self._path.read_text("utf-8"))
-            self._spent = {kind: int(stored[kind]) for kind in self._most}
+            self._spent = {kind: int(stored[kind]) for kind in self._max_attempts}
         except FileNotFoundError:
             pass
         except (OSError, ValueError, TypeError, KeyError):
-            self._spent = dict(self._most)
+            self._spent = dict(self._max_attempts)
 
-    def _counts(self, round_: int) -> dict[str, int]:
+    def _get_spent(self, round_: int) -> dict[str, int]:
         if self._spent is None:
-            earlier = max(0, round_ - 1)
-            evaluations = earlier * self._most["evaluations"] // max(1, self._most["trainings"])
-            self._spent = {"trainings": earlier, "evaluations": evaluations}
+            # The file may have been lost. Assume every earlier round, and the same share of the evaluations.
+            earlier_rounds = max(0, round_ - 1)
+            evaluations = earlier_rounds * self._max_attempts["evaluations"] // max(1, self._max_attempts["trainings"])
+            self._spent = {"trainings": earlier_rounds, "evaluations": evaluations}
         return self._spent
 
     def has_room(self, kind: str, round_: int) -> bool:
-        """``kind``: trainings or evaluations."""
-        return self._counts(round_)[kind] < self._most[kind]
+        """Whether the budget allows one more attempt. ``kind``: trainings or evaluations."""
+        return self._get_spent(round_)[kind] < self._max_attempts[kind]
 
     def charge(self, kind: str, round_: int) -> None:
-        """Raises OSError."""
-        counts = self._counts(round_)
-        counts[kind] += 1
-        files.replace(self._path, json.dumps(counts).encode(), durable=True)
+        """Counts one attempt, and returns once that is on the disk. Raises OSError."""
+        spent = self._get_spent(round_)
+        spent[kind] += 1
+        files.replace(self._path, json.dumps(spent).encode(), durable=True)

@@ -36,26 +36,32 @@ Ranges = Mapping[str, Sequence[float]]
 
 def counted(ranges: Ranges) -> dict[str, Sequence[float]]:
     """Returns the metrics that are released, with their ranges."""
-    return {
-        name: (low, high)
-        for name, (low, high) in ranges.items()
-        if ((low, high) == RANGE if name in SIZES else 0 < high - low < math.inf)
-    }
+    released: dict[str, Sequence[float]] = {}
+    for name, (low, high) in ranges.items():
+        # The metrics in SIZES are ratios of counts, and need the range 0 to 1. A mean may have any finite range.
+        has_usable_range = (low, high) == RANGE if name in SIZES else 0 < high - low < math.inf
+        if has_usable_range:
+            released[name] = (low, high)
+    return released
 
 
 def size_of(metric: str) -> int:
+    """Returns a metric's number of counts."""
     return SIZES.get(metric, 2)
 
 
 def names_of(metric: str) -> list[str]:
     """Returns the names under which a silo sends a metric's counts. A job cannot declare a name with ``#``."""
-    return [metric] if metric == ACCURACY else [f"{metric}#{place}" for place in range(size_of(metric))]
+    return [metric] if metric == ACCURACY else [f"{metric}#{index}" for index in range(size_of(metric))]
 
 
 def sent_names(ranges: Ranges) -> list[str]:
     """Returns the job's metrics, with the names of the counts in place of each one that is released."""
     released = counted(ranges)
-    return [name for metric in ranges for name in (names_of(metric) if metric in released else [metric])]
+    names = []
+    for metric in ranges:
+        names += names_of(metric) if metric in released else [metric]
+    return names
 
 
 def value_of(metric: str, shares: Floats) -> float:
@@ -64,11 +70,14 @@ def value_of(metric: str, shares: Floats) -> float:
     if metric == ACCURACY:
         return float(shares[0])
     if metric != AUC:
+        # TP / (TP + FP), or TP / (TP + FN). For a mean, a value of 2 in the range 1 to 5 has the counts 1/4 and 3/4.
         return float(shares[0] / shares.sum()) if shares.sum() > 0 else math.nan
     negatives, positives = shares.reshape(2, BINS)
     if min(negatives.sum(), positives.sum()) <= 0:
         return math.nan
-    return float(positives @ (np.cumsum(negatives) - negatives / 2) / (positives.sum() * negatives.sum()))
+    # The AUC is the chance that a positive outranks a negative. A pair within one bin is a tie, and counts half.
+    outranked_negatives = np.cumsum(negatives) - negatives / 2
+    return float(positives @ outranked_negatives / (positives.sum() * negatives.sum()))
 
 
 def is_only_noise(metric: str, shares: Floats, noise: float) -> bool:
@@ -81,7 +90,8 @@ def deviation_of(metric: str, shares: Floats, noise: float) -> float:
     """Returns the standard deviation of a metric if each share has that of ``noise``, by the delta method."""
     if metric == ACCURACY:
         return noise
+    # The shares' noise is independent, so it is scaled by the norm of the gradient, here from finite differences.
     step = 1e-9
     value = value_of(metric, shares)
-    slopes = [(value_of(metric, shares + step * unit) - value) / step for unit in np.eye(len(shares))]
-    return noise * math.hypot(*slopes)
+    gradient = [(value_of(metric, shares + step * direction) - value) / step for direction in np.eye(len(shares))]
+    return noise * math.hypot(*gradient)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,7 +21,7 @@ from numpy.typing import NDArray
 Values = NDArray[np.float64]
 
 DEVIATIONS = 9.5  # noise beyond so many standard deviations has a probability of 1e-21, and counts as an infinite loss
-MOST_POINTS = 2**15 - 1  # on each side of zero
+MAX_POINTS = 2**15 - 1  # on each side of zero
 PEAK = 500  # the points on each side of the likeliest loss that are convolved without an FFT
 
 
@@ -35,7 +36,8 @@ class Grid:
     def around(cls, epsilon: float, steps: int) -> Grid:
         """Returns a grid that has ``epsilon`` as a point, and is fine enough for the sum of so many losses."""
         reach = 1 + min(3 / epsilon, 6)  # in multiples of epsilon
-        up_to_epsilon = min(max(200, math.ceil(20 * math.sqrt(steps))), int(MOST_POINTS / reach))
+        # Each step adds a discretization error, so more steps need more points between 0 and epsilon.
+        up_to_epsilon = min(max(200, math.ceil(20 * math.sqrt(steps))), int(MAX_POINTS / reach))
         return cls(epsilon / up_to_epsilon, int(up_to_epsilon * reach))
 
     @property
@@ -54,31 +56,34 @@ class LossDistribution:
     masses: Values
     infinite: float
 
-    def then(self, other: LossDistribution) -> LossDistribution:
+    def compose(self, other: LossDistribution) -> LossDistribution:
         """Returns the distribution of both releases together. Losses below the grid are raised to its lowest point,
         and those above it become infinite."""
         points = self.grid.points
-        whole = _convolved(self.masses, other.masses)
-        masses = whole[points : 3 * points + 1].copy()
-        masses[0] += whole[:points].sum()
-        return LossDistribution(self.grid, masses, self.infinite + other.infinite + whole[3 * points + 1 :].sum())
+        # The sum of two losses reaches twice as far as the grid, so the grid is the middle half of the convolution.
+        below, inside, above = np.split(_convolve(self.masses, other.masses), [points, 3 * points + 1])
+        masses = inside.copy()
+        masses[0] += below.sum()
+        return LossDistribution(self.grid, masses, self.infinite + other.infinite + above.sum())
 
-    def times(self, count: int) -> LossDistribution:
-        """Returns the distribution of ``count`` such releases, at least one."""
+    def self_compose(self, count: int) -> LossDistribution:
+        """Returns the distribution of ``count`` such releases, at least one, by repeated squaring."""
         if count == 1:
             return self
-        half = self.times(count // 2)
-        return half.then(half).then(self) if count % 2 else half.then(half)
+        half = self.self_compose(count // 2)
+        doubled = half.compose(half)
+        return doubled.compose(self) if count % 2 else doubled
 
     def deltas(self) -> Values:
         """Returns δ for each loss of the grid as ε."""
+        # δ(ε) = P(loss ≥ ε) − e^ε · Q(loss ≥ ε). The neighbor's probability Q of an output is P · e^−loss.
         losses = self.grid.losses
-        from_here, of_neighbor = (
-            np.cumsum(masses[::-1])[::-1] for masses in (self.masses, self.masses * np.exp(-losses))
-        )
-        return np.asarray(self.infinite + from_here - np.exp(losses) * of_neighbor)
+        tail = _sum_tails(self.masses)
+        neighbor_tail = _sum_tails(self.masses * np.exp(-losses))
+        return np.asarray(self.infinite + tail - np.exp(losses) * neighbor_tail)
 
     def delta(self, epsilon: float) -> float:
+        """Returns δ at one ε: the expectation of max(0, 1 − e^(ε − loss))."""
         return self.infinite + float(self.masses @ -np.expm1(np.minimum(epsilon - self.grid.losses, 0)))
 
 
@@ -88,35 +93,53 @@ def sampled_gaussian(grid: Grid, rate: float, multiplier: float) -> tuple[LossDi
     Without the unit the output is N(0, z²). With it, the output is N(1, z²) with probability ``rate``.
     """
     losses = grid.losses
+    # The loss of an output x is log(1 − rate + rate · e^((x − ½) / z²)). Solve that for x at each point of the grid.
     with np.errstate(divide="ignore"):  # no output has a loss below log(1 - rate)
         outputs = multiplier**2 * np.log(np.maximum(np.exp(losses) - (1 - rate), 0) / rate) + 0.5
-    without = _normal_masses(outputs / multiplier)
-    with_it = (1 - rate) * without + rate * _normal_masses((outputs - 1) / multiplier)
-    return _on_grid(grid, with_it, without), _on_grid(grid, without[::-1], with_it[::-1])
+    without_unit = _normal_masses(outputs / multiplier)
+    with_unit = (1 - rate) * without_unit + rate * _normal_masses((outputs - 1) / multiplier)
+    # Swapping the datasets negates each loss, which reverses the symmetric grid.
+    return _discretize(grid, with_unit, without_unit), _discretize(grid, without_unit[::-1], with_unit[::-1])
 
 
-def _convolved(one: Values, other: Values) -> Values:
+def _sum_tails(masses: Values) -> Values:
+    """Returns the sum from each index to the end."""
+    return np.cumsum(masses[::-1])[::-1]
+
+
+class _SplitMasses(NamedTuple):
+    """A distribution as the sum of two parts: the masses around its mode, and all the rest."""
+
+    peak_start: int
+    peak: Values
+    peak_spectrum: NDArray[np.complex128]
+    rest_spectrum: NDArray[np.complex128]
+
+
+def _convolve(left_masses: Values, right_masses: Values) -> Values:
     """An FFT's rounding error is relative to the largest value. Over millions of steps it would bury the tail on which
     δ depends, so the two peaks are convolved directly, and only the rest by FFT."""
-    length = 2 * len(one) - 1
-    size = 2 ** length.bit_length()
-    first = _split(one, size)
-    start, peak, peak_spectrum, rest_spectrum = first
-    other_start, other_peak, other_peak_spectrum, other_rest_spectrum = first if other is one else _split(other, size)
-    spectrum = rest_spectrum * (other_peak_spectrum + other_rest_spectrum) + peak_spectrum * other_rest_spectrum
-    whole = np.maximum(np.fft.irfft(spectrum, size)[:length], 0)
-    peaks = np.convolve(peak, other_peak)
-    whole[start + other_start :][: len(peaks)] += peaks
-    return np.asarray(whole)
+    length = 2 * len(left_masses) - 1
+    fft_size = 2 ** length.bit_length()
+    left = _split_off_peak(left_masses, fft_size)
+    right = left if right_masses is left_masses else _split_off_peak(right_masses, fft_size)
+    # (peak + rest) * (peak + rest) has four terms. These are the three that have a rest.
+    spectrum = (
+        left.rest_spectrum * (right.peak_spectrum + right.rest_spectrum) + left.peak_spectrum * right.rest_spectrum
+    )
+    convolution = np.maximum(np.fft.irfft(spectrum, fft_size)[:length], 0)
+    peaks = np.convolve(left.peak, right.peak)
+    start = left.peak_start + right.peak_start
+    convolution[start : start + len(peaks)] += peaks
+    return np.asarray(convolution)
 
 
-def _split(masses: Values, size: int) -> tuple[int, Values, NDArray[np.complex128], NDArray[np.complex128]]:
-    """Returns where the peak starts, its masses, its spectrum, and the spectrum of all other masses."""
+def _split_off_peak(masses: Values, fft_size: int) -> _SplitMasses:
     start = max(0, int(np.argmax(masses)) - PEAK)
-    around = slice(start, start + 2 * PEAK)
+    peak = slice(start, start + 2 * PEAK)
     rest = masses.copy()
-    rest[around] = 0
-    return start, masses[around], np.fft.rfft(masses - rest, size), np.fft.rfft(rest, size)
+    rest[peak] = 0
+    return _SplitMasses(start, masses[peak], np.fft.rfft(masses - rest, fft_size), np.fft.rfft(rest, fft_size))
 
 
 def _normal_masses(edges: Values) -> Values:
@@ -130,11 +153,17 @@ def _normal_masses(edges: Values) -> Values:
     return np.where(across_zero, 1 - tails[:-1] - tails[1:], np.abs(np.diff(tails)))
 
 
-def _on_grid(grid: Grid, own: Values, neighbor: Values) -> LossDistribution:
-    """``own``, ``neighbor``: each dataset's probability of a loss below, between and above the points of the grid. The
-    split of an interval keeps both probabilities."""
-    inside = own[1:-1]
+def _discretize(grid: Grid, dataset: Values, neighbor: Values) -> LossDistribution:
+    """Moves the mass of each interval to its two ends, in a way that keeps its probability under both datasets.
+
+    ``dataset``, ``neighbor``: each one's probability of a loss below, between and above the points of the grid.
+
+    If the losses from 0 to log 2 have the probabilities 0.4 and 0.3, each end gets 0.2, since 0.2 + 0.2 / 2 = 0.3.
+    """
+    inside = dataset[1:-1]
+    # For the interval from a to b, solve lower + upper = inside and lower · e^−a + upper · e^−b = neighbor.
     upper = np.clip((inside - neighbor[1:-1] * np.exp(grid.losses[:-1])) / -math.expm1(-grid.width), 0, inside)
-    masses = np.concatenate([own[:1], upper])
+    # Losses below the grid go to its lowest point. Those above it, and the noise's cut tails, count as infinite.
+    masses = np.concatenate([dataset[:1], upper])
     masses[:-1] += inside - upper
-    return LossDistribution(grid, masses, float(own[-1]) + math.erfc(DEVIATIONS / math.sqrt(2)))
+    return LossDistribution(grid, masses, float(dataset[-1]) + math.erfc(DEVIATIONS / math.sqrt(2)))

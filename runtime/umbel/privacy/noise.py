@@ -44,9 +44,9 @@ class Noise:
         return cls(**{**message, "terms": NoiseTerms.of(message["terms"])})
 
     def training(self) -> list[Allowance]:
-        """Returns what one attempt may cost, at each order that is accounted for."""
-        own = self.terms.allowance.part(self.terms.plan.training)
-        return [own, own.at(self.ledger_order)] if self.ledger_order else [own]
+        """Returns the Rényi cost that one attempt at training may have: at the job's order, and at the ledger's."""
+        allowance = self.terms.allowance.part(self.terms.plan.training)
+        return [allowance, allowance.at(self.ledger_order)] if self.ledger_order else [allowance]
 
     def tight(self) -> Callable[[float, int], float] | None:
         """Returns the noise multiplier of an attempt as a function of its sampling rate and steps, if the job has PLD
@@ -62,20 +62,20 @@ class Noise:
 
         The noise is meant for a sum of one value for each unit. The metrics share the budget of an evaluation equally.
         """
-        bounded = {name: high - low for name, (low, high) in ranges.items() if math.isfinite(high - low)}
         if self.terms.in_silos:  # the hub chooses the ranges, so the noise must not depend on them
-            bounded = dict.fromkeys(counts.counted(ranges), 1.0)
-        if not bounded or not self.terms.evaluations:
+            sensitivities = dict.fromkeys(counts.counted(ranges), 1.0)
+        else:
+            sensitivities = {name: high - low for name, (low, high) in ranges.items() if math.isfinite(high - low)}
+        if not sensitivities or not self.terms.evaluations:
             return {}
-        multiplier = self.terms.allowance.part(self.terms.plan.evaluation / len(bounded)).noise_multiplier
-        return {name: multiplier * width for name, width in bounded.items()}
+        multiplier = self.terms.allowance.part(self.terms.plan.evaluation / len(sensitivities)).noise_multiplier
+        return {name: multiplier * sensitivity for name, sensitivity in sensitivities.items()}
 
-    def normal(self, count: int, *place: object) -> NDArray[np.float64]:
-        """Returns standard normal values. ``place``: makes a simulation's draws differ from each other."""
+    def normal(self, count: int, *stream: object) -> NDArray[np.float64]:
+        """Returns standard normal values. ``stream``: labels, such as the round, that seed a simulation's draw."""
         if self.seed is not None:
-            return np.random.default_rng([self.seed, *(zlib.crc32(str(part).encode()) for part in place)]).normal(
-                size=count
-            )
+            stream_keys = [zlib.crc32(str(label).encode()) for label in stream]  # `hash` differs between processes
+            return np.random.default_rng([self.seed, *stream_keys]).normal(size=count)
         from umbel.privacy import randomness  # imports cryptography, which most clients do not need
 
         return randomness.normal(count)

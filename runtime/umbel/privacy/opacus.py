@@ -22,6 +22,7 @@ from umbel.common.imports import AfterImport
 log = logging.getLogger("umbel.client")
 
 OPTIMIZER = "opacus.optimizers.optimizer"
+# The modules of Opacus that draw random numbers.
 DRAWING = (OPTIMIZER, "opacus.utils.uniform_sampler", "opacus.utils.adaptive_clipping.adaptive_clipping_utils")
 
 NOT_PRIVATE = "NOT PRIVATE: the epsilon that Opacus reports does not hold"
@@ -43,6 +44,7 @@ def protect(tell: Callable[[str], object]) -> None:
     ``tell`` gets each warning once, and so does the log.
     """
     protection = _Protection(tell)
+    # The hook patches what is imported later, and the loop what is loaded already.
     sys.meta_path.insert(0, AfterImport((*DRAWING, "opacus"), protection.apply))
     for name in (*DRAWING, "opacus"):
         if name in sys.modules:
@@ -67,14 +69,19 @@ def simulation_warnings(folder: str) -> list[str]:
     """Returns a warning if a loaded module of the job's folder has imported Opacus, or a name from it."""
     if "opacus" not in sys.modules:
         return []
-    scopes = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
-    own = [scope for scope in scopes if (scope.get("__file__") or "").startswith(f"{folder}/")]
-    return [SIMULATED] if any(_is_of_opacus(value) for scope in own for value in scope.values()) else []
+    # A subclass of ModuleType may be a lazy module, which a look at its names would load.
+    namespaces = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
+    for namespace in namespaces:
+        is_job_code = (namespace.get("__file__") or "").startswith(f"{folder}/")
+        if is_job_code and any(map(_is_from_opacus, namespace.values())):
+            return [SIMULATED]
+    return []
 
 
-def _is_of_opacus(value: object) -> bool:
-    name = value.__name__ if isinstance(value, ModuleType) else value.__module__ if isinstance(value, type) else ""
-    return name.partition(".")[0] == "opacus"
+def _is_from_opacus(value: object) -> bool:
+    if isinstance(value, ModuleType):
+        return value.__name__.partition(".")[0] == "opacus"
+    return isinstance(value, type) and value.__module__.partition(".")[0] == "opacus"
 
 
 class _SecretTorch:
@@ -89,12 +96,12 @@ class _SecretTorch:
     def __getattr__(self, name: str) -> Any:
         return getattr(sys.modules["torch"], name)
 
-    def normal(self, mean: float, std: float, size: Sequence[int], *, generator: Any = None, **where: Any) -> Any:
+    def normal(self, mean: float, std: float, size: Sequence[int], *, generator: Any = None, **options: Any) -> Any:
         from umbel.privacy import randomness  # clients without Opacus do not import cryptography
 
         self.noised = True
         noise = self.from_numpy(randomness.normal(math.prod(size))).mul_(float(std)).add_(mean).reshape(size)
-        return noise.to(**{"dtype": self.get_default_dtype(), **where})
+        return noise.to(**{"dtype": self.get_default_dtype(), **options})
 
     def rand(self, count: int, *, generator: Any = None) -> Any:
         from umbel.privacy import randomness
@@ -108,42 +115,47 @@ class _Protection:
 
     def __init__(self, tell: Callable[[str], object]) -> None:
         self._tell = tell
-        self._told: set[str] = set()
+        self._warned: set[str] = set()
         self._torch = _SecretTorch()
 
     def apply(self, module: ModuleType) -> None:
+        """Patches a module that has just been imported: one of `DRAWING`, or the package itself."""
         if module.__name__ in DRAWING:
             vars(module)["torch"] = self._torch
-        elif hasattr(optimizer := getattr(sys.modules.get(OPTIMIZER), "DPOptimizer", None), "attach_step_hook"):
-            self._watch(optimizer)
+            return
+        optimizer_class = getattr(sys.modules.get(OPTIMIZER), "DPOptimizer", None)
+        if hasattr(optimizer_class, "attach_step_hook"):
+            self._wrap_step_hooks(optimizer_class)
         else:
             self._warn(UNKNOWN_VERSION)
 
-    def _watch(self, optimizer_class: Any) -> None:
+    def _wrap_step_hooks(self, optimizer_class: Any) -> None:
         """An accountant hears of steps by the optimizer's step hook."""
         attach = optimizer_class.attach_step_hook
 
         def attach_checked(optimizer: Any, fn: Callable[[Any], None]) -> None:
             def checked(stepping: Any) -> None:
-                self._check(stepping)
+                self._check_step(stepping)
                 fn(stepping)
 
             attach(optimizer, checked)
 
         optimizer_class.attach_step_hook = attach_checked
 
-    def _check(self, optimizer: Any) -> None:
-        drawn = self._torch
+    def _check_step(self, optimizer: Any) -> None:
+        """Warns unless both the noise and the batch of this step came from `_SecretTorch`."""
+        secret_torch = self._torch
+        # In distributed training, only rank 0 adds the noise.
         adds_noise = optimizer.noise_multiplier > 0 and getattr(optimizer, "rank", 0) == 0
-        if adds_noise and not drawn.noised:
+        if adds_noise and not secret_torch.noised:
             self._warn(SEEDED_NOISE)
-        if not drawn.batches:
+        if not secret_torch.batches:
             self._warn(SEEDED_BATCHES)
-        drawn.noised = False
-        drawn.batches = max(0, drawn.batches - 1)
+        secret_torch.noised = False
+        secret_torch.batches = max(0, secret_torch.batches - 1)
 
     def _warn(self, text: str) -> None:
-        if text not in self._told:
-            self._told.add(text)
+        if text not in self._warned:
+            self._warned.add(text)
             log.warning("%s", text)
             self._tell(text)

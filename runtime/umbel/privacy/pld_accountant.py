@@ -22,7 +22,7 @@ from umbel.privacy.terms import NoiseTerms
 
 FILE = "schedule.json"
 PRECISION = 1e-3  # of the noise multiplier, which is rounded up
-LEAST_MULTIPLIER = 0.1
+MIN_MULTIPLIER = 0.1
 SLACK = 0.02  # the part of δ that is kept for rounding errors, and as much again for attempts with another schedule
 
 
@@ -39,27 +39,27 @@ class NoiseSchedule:
     multiplier: float
 
     def losses(self, grid: Grid) -> list[LossDistribution]:
-        return [step.times(self.steps) for step in sampled_gaussian(grid, self.rate, self.multiplier)]
+        """Returns the attempt's loss distributions, for removing a unit and for adding one."""
+        return [step.self_compose(self.steps) for step in sampled_gaussian(grid, self.rate, self.multiplier)]
 
 
 def tight_multiplier(terms: NoiseTerms, state: str, rate: float, steps: int) -> float:
     """Returns the noise multiplier of an attempt. ``state``: the silo's state folder; "" in a simulation or a dry run,
     where each schedule counts as the first. Raises DamagedSchedule or OSError."""
     path = Path(state, FILE)
-    stored = _stored(path) if state else {}
-    first = stored.get(terms.text)
+    schedules = _read_schedules(path) if state else {}
+    first = schedules.get(terms.text)
     if first is not None:
-        return _as_private_as(terms, first, rate, steps)
-    first = _calibrated(terms, rate, steps)
-    stored[terms.text] = first
+        return _calibrate_to_first_attempt(terms, first, rate, steps)
+    first = _calibrate_to_budget(terms, rate, steps)
+    schedules[terms.text] = first
     if state:
-        files.replace(
-            path, json.dumps({text: asdict(schedule) for text, schedule in stored.items()}).encode(), durable=True
-        )
+        content = json.dumps({text: asdict(schedule) for text, schedule in schedules.items()})
+        files.replace(path, content.encode(), durable=True)
     return first.multiplier
 
 
-def _stored(path: Path) -> dict[str, NoiseSchedule]:
+def _read_schedules(path: Path) -> dict[str, NoiseSchedule]:
     """Returns the first schedule by the terms that it was made for. It says nothing of the noise for other terms."""
     try:
         return {
@@ -73,46 +73,53 @@ def _stored(path: Path) -> dict[str, NoiseSchedule]:
 
 
 @lru_cache(maxsize=1024)
-def _calibrated(terms: NoiseTerms, rate: float, steps: int) -> NoiseSchedule:
+def _calibrate_to_budget(terms: NoiseTerms, rate: float, steps: int) -> NoiseSchedule:
+    """Returns the schedule with the least noise that keeps the budget if every attempt of the job follows it."""
     plan = terms.plan
-    grid = _grid(terms, steps)
-    metrics = []
-    if plan.evaluations:  # releases with Gaussian noise add up to one such release
-        together = terms.allowance.part(plan.evaluation * plan.evaluations).noise_multiplier
-        metrics = [sampled_gaussian(grid, 1.0, together)[0]]
+    grid = _make_grid(terms, steps)
+    metrics_loss = None
+    if plan.evaluations:
+        # Releases with Gaussian noise add up to one such release. Without sampling, its two distributions are equal.
+        metrics_multiplier = terms.allowance.part(plan.evaluation * plan.evaluations).noise_multiplier
+        metrics_loss, _ = sampled_gaussian(grid, 1.0, metrics_multiplier)
 
     def keeps_budget(multiplier: float) -> bool:
-        for step in sampled_gaussian(grid, rate, multiplier):
-            whole = step.times(steps).times(plan.trainings)
-            if (whole.then(*metrics) if metrics else whole).delta(terms.epsilon) > terms.delta * (1 - 2 * SLACK):
+        # δ has to hold both for removing a unit and for adding one.
+        for step_loss in sampled_gaussian(grid, rate, multiplier):
+            job_loss = step_loss.self_compose(steps).self_compose(plan.trainings)
+            if metrics_loss is not None:
+                job_loss = job_loss.compose(metrics_loss)
+            if job_loss.delta(terms.epsilon) > terms.delta * (1 - 2 * SLACK):
                 return False
         return True
 
-    return NoiseSchedule(rate, steps, _least(keeps_budget))
+    return NoiseSchedule(rate, steps, _find_min_multiplier(keeps_budget))
 
 
 @lru_cache(maxsize=64)
-def _as_private_as(terms: NoiseTerms, first: NoiseSchedule, rate: float, steps: int) -> float:
+def _calibrate_to_first_attempt(terms: NoiseTerms, first: NoiseSchedule, rate: float, steps: int) -> float:
+    """Returns a noise multiplier with which an attempt has no higher δ than the first one, at any ε."""
     if rate <= first.rate and steps <= first.steps:
         return first.multiplier
-    grid = _grid(terms, first.steps)
+    grid = _make_grid(terms, first.steps)
+    # At a large ε both δ are nearly zero, and rounding would decide. So each attempt gets its part of the slack.
     slack = terms.delta * SLACK / terms.plan.trainings
-    limits = [distribution.deltas() + slack for distribution in first.losses(grid)]
+    max_deltas = [loss.deltas() + slack for loss in first.losses(grid)]
 
-    def is_covered(multiplier: float) -> bool:
-        found = NoiseSchedule(rate, steps, multiplier).losses(grid)
-        return all((distribution.deltas() <= limit).all() for distribution, limit in zip(found, limits, strict=True))
+    def is_dominated_by_first(multiplier: float) -> bool:
+        losses = NoiseSchedule(rate, steps, multiplier).losses(grid)
+        return all((loss.deltas() <= limit).all() for loss, limit in zip(losses, max_deltas, strict=True))
 
-    return _least(is_covered)
+    return _find_min_multiplier(is_dominated_by_first)
 
 
-def _grid(terms: NoiseTerms, steps: int) -> Grid:
+def _make_grid(terms: NoiseTerms, steps: int) -> Grid:
     return Grid.around(terms.epsilon, steps * terms.plan.trainings)
 
 
-def _least(is_enough: Callable[[float], bool]) -> float:
+def _find_min_multiplier(is_enough: Callable[[float], bool]) -> float:
     """Returns the least noise multiplier that is enough, by bisection."""
-    too_little = LEAST_MULTIPLIER
+    too_little = MIN_MULTIPLIER
     enough = 1.0
     while not is_enough(enough):
         too_little = enough
@@ -120,6 +127,9 @@ def _least(is_enough: Callable[[float], bool]) -> float:
         if enough > 1e9:
             raise UmbelError("spec.privacy.differentialPrivacy.accounting: PLD finds no noise for this job; use Renyi")
     while enough > too_little * (1 + PRECISION):
-        middle = math.sqrt(too_little * enough)
-        too_little, enough = (too_little, middle) if is_enough(middle) else (middle, enough)
+        middle = math.sqrt(too_little * enough)  # the geometric mean, since the precision is relative
+        if is_enough(middle):
+            enough = middle
+        else:
+            too_little = middle
     return enough

@@ -2,6 +2,9 @@
 
 Costs at one order add up. An `Allowance` fixes the order before anything is spent, so that the sum also holds for
 releases that were chosen after earlier results. The conversion to ε is that of Balle et al. 2020 (arXiv 1905.09982).
+
+Gaussian noise with the multiplier z costs order / (2·z²). For example, ε = 1 at δ = 1e-6 allows one release with
+z = 4.53, or four releases with z = 9.06 each.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import math
 from dataclasses import dataclass
 from functools import lru_cache
 
+# From 1.05 to 65,536. A large ε has its best order near 1, where the steps have to be fine.
 ORDERS = (*(1 + n / 20 for n in range(1, 200)), *range(11, 64), *(round(2 ** (n / 4)) for n in range(24, 65)))
 RESERVE = 0.1  # attempts that may be repeated, as a part of those that are planned; at least one
 FOR_METRICS = 0.1  # the part of a job's budget that its metrics get, if it releases any
@@ -17,17 +21,20 @@ FOR_METRICS = 0.1  # the part of a job's budget that its metrics get, if it rele
 
 def epsilon_at(order: float, cost: float, delta: float) -> float:
     """Returns the ε of a Rényi cost at one order."""
-    return max(0.0, cost + _conversion(order, delta)) if cost else 0.0
+    return max(0.0, cost + _conversion_term(order, delta)) if cost else 0.0
 
 
-def _conversion(order: float, delta: float) -> float:
+def _conversion_term(order: float, delta: float) -> float:
+    """Returns what has to be added to a Rényi cost to get an ε."""
     return math.log1p(-1 / order) - math.log(delta * order) / (order - 1)
 
 
 @lru_cache(maxsize=16)
 def gaussian_epsilon(precision: float, delta: float) -> float:
-    """``precision``: the sum of 1/z² over releases with Gaussian noise, where z is the noise divided by the
-    sensitivity."""
+    """Returns the ε of several releases with Gaussian noise, at the best order.
+
+    ``precision``: their sum of 1/z², where z is the noise's standard deviation divided by the sensitivity.
+    """
     return min(epsilon_at(order, order * precision / 2, delta) for order in ORDERS)
 
 
@@ -40,9 +47,9 @@ class Allowance:
 
     @classmethod
     def of(cls, epsilon: float, delta: float) -> Allowance:
-        """Takes the order at which Gaussian noise can be smallest."""
+        """Returns the whole budget as a Rényi cost, at the order at which Gaussian noise can be smallest."""
         return max(
-            (cls(order, epsilon - _conversion(order, delta)) for order in ORDERS),
+            (cls(order, epsilon - _conversion_term(order, delta)) for order in ORDERS),
             key=lambda allowance: allowance.precision,
         )
 
@@ -77,12 +84,25 @@ class BudgetPlan:
 
     @classmethod
     def of(cls, rounds: int, evaluations: int) -> BudgetPlan:
-        """``evaluations``: those that release a metric."""
-        metrics = (FOR_METRICS if rounds else 1.0) if evaluations else 0.0
-        trainings = _with_repeats(rounds)
-        most = _with_repeats(evaluations)
-        return cls((1 - metrics) / trainings, metrics / most, trainings if rounds else 0, most if evaluations else 0)
+        """Returns the plan for so many rounds, and evaluations that release a metric.
+
+        50 rounds and 5 evaluations get 55 attempts with 0.9 / 55 of the budget each, and 6 with 0.1 / 6 each.
+        """
+        if not evaluations:
+            metrics_share = 0.0
+        elif rounds:
+            metrics_share = FOR_METRICS
+        else:
+            metrics_share = 1.0
+        max_trainings = _add_reserve(rounds)
+        max_evaluations = _add_reserve(evaluations)
+        return cls(
+            training=(1 - metrics_share) / max_trainings,
+            evaluation=metrics_share / max_evaluations,
+            trainings=max_trainings if rounds else 0,
+            evaluations=max_evaluations if evaluations else 0,
+        )
 
 
-def _with_repeats(planned: int) -> int:
+def _add_reserve(planned: int) -> int:
     return planned + max(1, math.ceil(RESERVE * planned))

@@ -55,10 +55,12 @@ class NoiseTerms:
     @staticmethod
     def of(fields: Mapping[str, Any]) -> NoiseTerms:
         """The inverse of `asdict`. Raises TypeError."""
-        given = dict(fields)
-        if "max_participations" in given:
-            return BoundedNoiseTerms(**given)
-        return TightNoiseTerms(**given) if given.get("accounting") == "PLD" else NoiseTerms(**given)
+        arguments = dict(fields)
+        if "max_participations" in arguments:
+            return BoundedNoiseTerms(**arguments)
+        if arguments.get("accounting") == "PLD":
+            return TightNoiseTerms(**arguments)
+        return NoiseTerms(**arguments)
 
     @property
     def in_silos(self) -> bool:
@@ -176,20 +178,22 @@ class JobTerms:
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
-        """``job``: resolved."""
+        """Returns the terms of a resolved job."""
         from umbel.manifest.preparation import terms_of  # imports pydantic, which a client does not need
 
         spec = job.spec
         masks = job.spec.privacy.secure_aggregation or ""
+        # In these jobs a silo's config can select rows or change what runs, so it has to be approved too.
         fixes_config = spec.app.program or spec.app.script or spec.prepare or spec.privacy.differential_privacy
-        training = [silo for silo in spec.silos if silo.role != "Evaluate"]
-        own = spec.settings().own
+        training_silos = [silo for silo in spec.silos if silo.role != "Evaluate"]
+        listed_silos = [silo for silo in training_silos if masks or (fixes_config and silo.config)]
+        silo_configs = spec.settings().own
         return cls(
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
             config=dict(spec.settings().common),
-            silos={silo.name: dict(silo.config) for silo in training if masks or (fixes_config and silo.config)},
+            silos={silo.name: dict(silo.config) for silo in listed_silos},
             strategy=spec.strategy.name,
             parameters=dict(spec.strategy.parameters),
             weighting=str(spec.strategy.weighting),
@@ -210,7 +214,7 @@ class JobTerms:
             spool=spec.server.spool,
             by_silo=spec.results.by_silo,
             preparation=terms_of(spec),
-            test_silos={name: dict(own[name]) for name in sorted(spec.test_silos)} or None,
+            test_silos={name: dict(silo_configs[name]) for name in sorted(spec.test_silos)} or None,
         )
 
     @classmethod
@@ -242,8 +246,9 @@ class JobTerms:
             return replace(self, client=STAND_IN)  # by which its client knows that a script has to run to its end
         if self.secure_aggregation or self.program or not (self.silos or self.test_silos):
             return self
-        own, test = ({silo: given[silo]} if silo in given else {} for given in (self.silos, self.test_silos or {}))
-        return replace(self, silos=own, test_silos=test or None)
+        silos = {name: config for name, config in self.silos.items() if name == silo}
+        test_silos = {name: config for name, config in (self.test_silos or {}).items() if name == silo}
+        return replace(self, silos=silos, test_silos=test_silos or None)
 
     def signed_by(self, silo: str) -> bool:
         """Whether the silo is in secure sums, whose silos check that all have the same terms."""
@@ -259,13 +264,13 @@ class JobTerms:
 
     def of_preparation(self) -> JobTerms:
         """Returns the terms of the program that runs before the training, if there are `preparing_silos`."""
-        own = self.preparation or {}
+        preparation = self.preparation or {}
         silos = self.preparing_silos
         return replace(
             self,
-            client=own["client"],
-            program=own["program"],
-            config={**self.config, PREPARATION_KEY: own},
+            client=preparation["client"],
+            program=preparation["program"],
+            config={**self.config, PREPARATION_KEY: preparation},
             silos={name: config for name, config in self.silos.items() if name in silos},
             threshold=len(silos) if self.secure_aggregation else 0,
             weights=None,
@@ -290,7 +295,7 @@ class JobTerms:
 
     @cached_property
     def text(self) -> str:
-        """Has the newer fields only if they are set, so that other terms keep their released digests."""
+        """The canonical JSON. It has newer fields only if they are set, so that other terms keep their digests."""
         unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None, "test_silos": None}
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
@@ -310,17 +315,19 @@ def needs_terms(job: FederatedJob) -> bool:
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:
+    """Returns the terms of a job's differential privacy; None if it has none."""
     spec = job.spec
-    given = job.spec.privacy.differential_privacy
-    if given is None:
+    budget = spec.privacy.differential_privacy
+    if budget is None:
         return None
     total = spec.rounds.total
     every = spec.evaluation.every_rounds
+    # Only a metric with a range can be released. The last model is always evaluated, so the count is rounded up.
     releases = every and any(metric.min is not None and metric.max is not None for metric in spec.metrics)
     evaluations = max(1, -(-total // every) + bool(spec.evaluation.initial)) if releases else 0
-    kind = TightNoiseTerms if given.is_tight else NoiseTerms
-    terms = kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
-    return terms.with_bound(given.max_participations) if given.max_participations else terms
+    terms_class = TightNoiseTerms if budget.is_tight else NoiseTerms
+    terms = terms_class(budget.unit, budget.epsilon, budget.delta, budget.clip, total, evaluations)
+    return terms.with_bound(budget.max_participations) if budget.max_participations else terms
 
 
 @dataclass(frozen=True)

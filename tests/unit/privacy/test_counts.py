@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -29,12 +30,18 @@ from umbel.tensors.layout import Layout
 from ..rounds import play
 
 RANGES = dict.fromkeys(("recall", "auc"), (0.0, 1.0))
-NOISE = Noise(NoiseTerms("Example", 2.0, 1e-5, 1.0, 0, 1), seed=0)
+NOISE = Noise(NoiseTerms("Example", epsilon=2.0, delta=1e-5, clip=1.0, rounds=0, evaluations=1), seed=0)
 JOB = JoinedJob("", 0, {}, Layout.of({"w": np.zeros(1)}), ranges=RANGES, noise=NOISE)
 
 
-def silo(size: int, shift: float):
-    """Returns labels, the bins of their scores, and the metrics. ``shift`` makes positives more common."""
+class Silo(NamedTuple):
+    labels: np.ndarray
+    score_bins: np.ndarray
+    metrics: dict[str, BoundedCounts]
+
+
+def draw_silo(size: int, shift: float) -> Silo:
+    """``shift`` makes positives more common."""
     drawn = np.random.default_rng(size)
     scores = 1 / (1 + np.exp(-drawn.normal(shift, 1.5, size)))
     labels, bins = drawn.binomial(1, scores), np.digitize(scores, counts.EDGES)
@@ -42,17 +49,20 @@ def silo(size: int, shift: float):
         "recall": np.bincount(scores[labels == 1] <= 0.5),
         "auc": np.bincount(bins + counts.BINS * labels, minlength=2 * counts.BINS),
     }
-    return labels, bins, {name: BoundedCounts.from_shares(name, it / size) for name, it in cells.items()}
+    return Silo(labels, bins, {name: BoundedCounts.from_shares(name, count / size) for name, count in cells.items()})
 
 
 def test_the_pooled_value_is_released_with_the_deviation_that_it_has() -> None:
-    silos, releaser, released = [silo(3000, -2), silo(1000, 1)], NoisedReleaser(RANGES, Floors(1, 1), NOISE), []
+    silos = [draw_silo(3000, shift=-2), draw_silo(1000, shift=1)]
+    releaser = NoisedReleaser(RANGES, Floors(1, 1), NOISE)
+    released = []
     for version in range(300):
         reducer = releaser.reducer()
-        for place, (labels, _, metrics) in enumerate(silos):
-            reducer.add(len(labels), example_dp.noised(JOB.noise, JOB.ranges, len(labels), metrics, version, place))
+        for index, (labels, _, metrics) in enumerate(silos):
+            reducer.add(len(labels), example_dp.noised(JOB.noise, JOB.ranges, len(labels), metrics, version, index))
         released.append(releaser.release("evaluate", version, reducer))
-    labels, bins = (np.concatenate([it[column] for it in silos]) for column in (0, 1))
+    labels = np.concatenate([silo.labels for silo in silos])
+    bins = np.concatenate([silo.score_bins for silo in silos])
     expected = {"recall": np.mean(bins[labels == 1] >= counts.BINS // 2), "auc": roc_auc_score(labels, bins)}
     for name in RANGES:
         values = np.array([it.values[name] for it in released])
@@ -61,10 +71,10 @@ def test_the_pooled_value_is_released_with_the_deviation_that_it_has() -> None:
 
 
 def test_the_noise_of_all_counts_together_keeps_the_budget() -> None:
-    _, _, metrics = silo(1000, 0)
+    metrics = draw_silo(1000, shift=0).metrics
     exact = np.concatenate([it.shares for it in metrics.values()])
     sent = np.array(
-        [list(example_dp.noised(JOB.noise, JOB.ranges, 1000, metrics, place).values()) for place in range(200)]
+        [list(example_dp.noised(JOB.noise, JOB.ranges, 1000, metrics, draw).values()) for draw in range(200)]
     )
     multiplier = 1000 * (sent - exact).std()
     assert gaussian_epsilon(2 * 2 / multiplier**2, 1e-5) == pytest.approx(2, rel=0.03), "two metrics, two attempts"

@@ -33,8 +33,8 @@ from ..rounds import play
 PLAN = BudgetPlan.of(10, 10)
 
 
-def room(folder: Path, round_: int = 1) -> int:
-    """Spends what is left, with a restart before each attempt."""
+def spend_all(folder: Path, round_: int = 1) -> int:
+    """Spends what is left, with a restart before each attempt. Returns the number of attempts."""
     left = 0
     while (budget := StoredBudget(folder, PLAN)).has_room("trainings", round_):
         budget.charge("trainings", round_)
@@ -43,13 +43,14 @@ def room(folder: Path, round_: int = 1) -> int:
 
 
 def test_the_count_survives_restarts_and_ignores_the_servers_round(tmp_path: Path) -> None:
-    assert (room(tmp_path), room(tmp_path)) == (11, 0)
+    assert spend_all(tmp_path) == 10 + 1, "ten rounds and one repeat"
+    assert spend_all(tmp_path) == 0
 
 
 def test_a_damaged_count_is_spent_and_a_missing_one_has_all_earlier_rounds(tmp_path: Path) -> None:
-    assert room(tmp_path, round_=8) == 4
+    assert spend_all(tmp_path, round_=8) == 11 - 7
     (tmp_path / FILE).write_text("{")
-    assert room(tmp_path) == 0
+    assert spend_all(tmp_path) == 0
 
 
 def test_metrics_get_the_noise_of_their_share_and_others_stay() -> None:
@@ -120,7 +121,9 @@ async def test_a_task_is_charged_before_it_begins(tmp_path: Path) -> None:
     for number, work in enumerate(works):  # each after a restart, for which the server names another job
         (protection := Protection(tmp_path / "privacy.json", "s0", tmp_path)).join(f"uid-{number}")
         await protection.admits(work)
-    assert [it.reply and it.reply.reason for it in works] == [None, None, None, pb.DECLINE_BUDGET_SPENT]
+    *admitted, declined = works  # the budget has two rounds and one repeat
+    assert all(work.reply is None for work in admitted)
+    assert declined.reply.reason == pb.DECLINE_BUDGET_SPENT
 
 
 @pytest.mark.parametrize("unit", ["Example", "Member"])

@@ -61,9 +61,11 @@ def history(run: umbel.Run) -> list[dict]:
 def test_updates_are_clipped_and_weigh_the_same_and_only_noised_metrics_leave(tmp_path: Path) -> None:
     run = umbel.simulate(job(tmp_path, 1000), out=tmp_path / "out", quiet=True)
     weights, (record,) = load_file(run.path / "model.safetensors")["w"], history(run)
+    # The clients change only the first weight, so the others are pure noise. One update is clipped from 500 to 2.
     assert weights[0] == pytest.approx((2.0 + 9 * 0.5) / CLIENTS, abs=5 * weights[1:].std())
     assert weights[1:].std() < 0.01
-    assert (record["train"], record["clipped"], list(record["evaluate"])) == ({}, {}, ["accuracy"])
+    assert record["train"] == record["clipped"] == {}
+    assert list(record["evaluate"]) == ["accuracy"]
     assert 0 < abs(record["evaluate"]["accuracy"] - 0.1) < 5 * record["noise"]["accuracy"] < 0.08
     assert record["updateNorm"] == pytest.approx(np.linalg.norm(weights))
 
@@ -111,7 +113,8 @@ def test_a_real_server_draws_other_noise_in_each_run(tmp_path: Path) -> None:
 @pytest.mark.parametrize("event", ["abandoned attempt", "full disk", "server restart before the checkpoint"])
 def test_a_repeated_attempt_is_charged(event: str, tmp_path: Path) -> None:
     plain, repeated = Deployment(Private(), tmp_path / "plain"), Deployment(Private(event=event), tmp_path / "repeated")
-    plain.run(), repeated.run()
+    plain.run()
+    repeated.run()
     assert plain.board.rounds[-1]["epsilon"] < 7.5 < repeated.board.rounds[-1]["epsilon"] == pytest.approx(8)
 
 

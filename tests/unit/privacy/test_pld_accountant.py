@@ -21,7 +21,7 @@ from umbel.privacy.terms import JobTerms, PrivacyFile, TightNoiseTerms, noise_of
 
 from ..rounds import play
 
-TERMS = TightNoiseTerms("Example", 2.0, 1e-5, 1.0, 4, 0)
+TERMS = TightNoiseTerms("Example", epsilon=2.0, delta=1e-5, clip=1.0, rounds=4, evaluations=0)
 BUDGET = {"unit": "Example", "epsilon": 2, "delta": 1e-5, "clip": 1}
 # The sampling rate, the steps, the noise multiplier, and dp-accounting's optimistic and pessimistic ε at δ 1e-5.
 ESTIMATES = [
@@ -36,8 +36,8 @@ def job(**noise: Any) -> Any:
 
 
 def delta(rate: float, steps: int, multiplier: float, epsilon: float) -> float:
-    found = sampled_gaussian(Grid.around(epsilon, steps), rate, multiplier)
-    return max(step.times(steps).delta(epsilon) for step in found)
+    directions = sampled_gaussian(Grid.around(epsilon, steps), rate, multiplier)
+    return max(step.self_compose(steps).delta(epsilon) for step in directions)
 
 
 def gaussian_delta(mu: float, epsilon: float) -> float:
@@ -71,7 +71,8 @@ def test_with_sampling_epsilon_is_that_of_dp_accounting(
 )
 def test_the_noise_uses_the_budget(terms: TightNoiseTerms, steps: int, multiplier: float) -> None:
     assert pld_accountant.tight_multiplier(terms, "", 1 / steps, steps) == pytest.approx(multiplier, rel=1e-3)
-    assert (terms.spent(0, 0), terms.spent(1, 0)) == (0, terms.epsilon)
+    assert terms.spent(trainings=0, evaluations=0) == 0
+    assert terms.spent(trainings=1, evaluations=0) == terms.epsilon
 
 
 @pytest.mark.frameworks
@@ -88,10 +89,12 @@ def test_opacus_finds_that_the_noise_keeps_the_budget_and_uses_it(rows: int, rou
 
 
 def test_metrics_and_repeated_attempts_are_within_the_budget() -> None:
-    terms = TightNoiseTerms("Example", 2.0, 1e-5, 1.0, 4, 2)
-    multiplier = pld_accountant.tight_multiplier(terms, "", 1.0, 3)
+    terms = TightNoiseTerms("Example", epsilon=2.0, delta=1e-5, clip=1.0, rounds=4, evaluations=2)
+    steps = 3
+    multiplier = pld_accountant.tight_multiplier(terms, state="", rate=1.0, steps=steps)
     of_metric = terms.allowance.part(terms.plan.evaluation).noise_multiplier
-    mu = math.sqrt(5 * 3 / multiplier**2 + 3 / of_metric**2)
+    trainings, evaluations = 4 + 1, 2 + 1  # each with one repeat
+    mu = math.sqrt(trainings * steps / multiplier**2 + evaluations / of_metric**2)
     assert 0.9e-5 < gaussian_delta(mu, 2.0) <= 1e-5
 
 
@@ -104,9 +107,9 @@ def test_a_later_attempt_is_as_private_as_the_first(tmp_path: Path) -> None:
 
 def test_the_first_schedule_binds_even_where_another_would_need_less_noise_by_itself(tmp_path: Path) -> None:
     pld_accountant.tight_multiplier(TERMS, str(tmp_path), 1.0, 1)
-    assert pld_accountant.tight_multiplier(TERMS, str(tmp_path), 0.01, 100) > 1.1 * pld_accountant.tight_multiplier(
-        TERMS, "", 0.01, 100
-    )
+    after_first = pld_accountant.tight_multiplier(TERMS, str(tmp_path), rate=0.01, steps=100)
+    by_itself = pld_accountant.tight_multiplier(TERMS, state="", rate=0.01, steps=100)
+    assert after_first > 1.1 * by_itself
     (tmp_path / pld_accountant.FILE).write_text("{")
     with pytest.raises(pld_accountant.DamagedSchedule, match="restore it, or start a new job"):
         pld_accountant.tight_multiplier(TERMS, str(tmp_path), 1.0, 1)

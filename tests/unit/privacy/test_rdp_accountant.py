@@ -30,10 +30,11 @@ def test_a_part_needs_more_noise_and_another_order_the_same() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rounds", "evaluations", "attempts"), [(1, 0, (2, 0)), (50, 5, (55, 6)), (0, 1, (0, 2)), (15, 15, (17, 17))]
+    ("rounds", "evaluations", "max_trainings", "max_evaluations"),
+    [(1, 0, 2, 0), (50, 5, 55, 6), (0, 1, 0, 2), (15, 15, 17, 17)],
 )
 def test_the_planned_attempts_and_their_repeats_use_the_whole_budget(
-    rounds: int, evaluations: int, attempts: tuple[int, int]
+    rounds: int, evaluations: int, max_trainings: int, max_evaluations: int
 ) -> None:
     plan = BudgetPlan.of(rounds, evaluations)
-    assert attempts[0] * plan.training + attempts[1] * plan.evaluation == pytest.approx(1)
+    assert max_trainings * plan.training + max_evaluations * plan.evaluation == pytest.approx(1)
