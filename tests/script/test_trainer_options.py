@@ -16,6 +16,7 @@ from umbel.script.messages import ScriptTask
 from umbel.script.trainers import TrainerRun
 
 from .study import Study
+from .test_tasks import Steps
 from .test_trainers import PlayedSilo, alone, assert_equal
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]  # the frameworks' own warnings
@@ -74,7 +75,8 @@ def test_a_trainer_trains_on_the_rows_that_it_trains_on_alone(tmp_path: Path, op
     _, batches = with_batches(study, lambda: silo.play(*script))
     assert batches == plain_batches
     assert_equal(silo.model, plain)
-    assert (len(silo.steps), silo.remarks) == (option.rounds, {option.notice} - {""})
+    assert len(silo.steps) == option.rounds
+    assert silo.remarks == ({option.notice} if option.notice else set())
     if option.restarts:
         restarted = PlayedSilo(kills=[3], kills_within=[2, 5])
         restarted.play(*script)
@@ -91,7 +93,9 @@ def test_a_round_whose_steps_a_scaler_has_skipped_is_no_mistake(tmp_path: Path) 
     study = Study(tmp_path, [1])
     silo = PlayedSilo(strategy="FedProx", parameters={"mu": 0.0}, watched=True)
     assert_equal(silo.play(study, "lightning", "scaler"), alone(study, "lightning", "scaler"))
-    assert (silo.steps[0], silo.steps[-1], silo.remarks) == ((0, 0), (4, 4), {"skipped steps"})
+    assert silo.steps[0] == Steps(done=0, planned=0)
+    assert silo.steps[-1] == Steps(done=4, planned=4)
+    assert silo.remarks == {"skipped steps"}
     with pytest.raises(ScriptError, match="FedNova needs; if a GradScaler has skipped them all, lower its init_scale"):
         PlayedSilo(strategy="FedNova", watched=True, needs_steps=True).play(study, "lightning", "scaler")
 
@@ -107,11 +111,12 @@ def test_a_round_that_begins_again_sends_only_the_steps_that_it_counts(tmp_path:
     module["w"].grad = torch.ones(1)
     silo: Any = PlayedSilo(strategy="FedNova", watched=True, needs_steps=True)
     silo.task, silo.checkpoints = ScriptTask("initial"), tmp_path
-    run = TrainerRun(silo, tests=False, examples=None, held_out=None, steps=None, keep=[])
+    run = TrainerRun(silo, is_test_silo=False, examples=None, held_out=None, steps=None, keep=[])
     run.start(TorchWeights(module), 8)
     for end_attempt in (run.begin_again, run.end_round):
         run.begin_round(1)
         optimizer.step()
         run.step()
         end_attempt()
-    assert (silo.steps, list(silo.model["w"])) == ([(1, 1)], [-0.5])
+    assert silo.steps == [Steps(done=1, planned=1)]
+    assert list(silo.model["w"]) == [-0.5]

@@ -23,6 +23,7 @@ from umbel.script.trainers import TrainerRun
 from umbel.script.weights import digest_of
 
 from .study import Study, outcomes, result
+from .test_tasks import Steps
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]  # the frameworks' own warnings
 
@@ -57,12 +58,15 @@ class PlayedSilo:
         **task: Any,
     ) -> None:
         self._kills_within = set(kills_within)
-        self._total, self._published, self._shares, self._kills = total, published, shares or {}, set(kills)
+        self._total = total
+        self._published = published
+        self._shares = shares or {}
+        self._kills = set(kills)
         self._next = ScriptTask(
             round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, "wants_top": True, **task}
         )
         self.model: dict[str, Any] = {}
-        self.steps: list[tuple[int, int]] = []
+        self.steps: list[Steps] = []  # of each update
         self.losses: list[float] = []
         self.remarks: set[str] = set()
         self.counts: set[int] = set()
@@ -97,7 +101,7 @@ class PlayedSilo:
         if isinstance(answer, LoopReached | Validated):
             self.counts.add(answer.examples)
         if isinstance(answer, Trained):
-            self.steps.append((answer.done, answer.planned))
+            self.steps.append(Steps(answer.done, answer.planned))
             save()
             self.resumed = answer.checkpoint
             task = replace(task, kind="evaluate")
@@ -167,7 +171,7 @@ def test_a_trainer_equals_its_plain_run_also_with_restarts(
         assert_equal(silo.model, plain)
         assert (len(silo.steps), silo.counts) == (rounds, {32})
         assert silo.remarks <= {"resumed"}
-    open_rounds = steady.steps[1][0] + steady.steps[2][0]
+    open_rounds = steady.steps[1].done + steady.steps[2].done
     assert interrupted.trained_steps == steady.trained_steps + open_rounds
 
 
@@ -196,8 +200,9 @@ def test_a_deadline_shortens_only_its_round(
     own = steady.play(study, framework, features)
     restarted.play(study, framework, features)
     for silo in (steady, restarted):
-        assert ([done for done, _ in silo.steps], len(silo.losses)) == (steps, 6)
-        assert silo.steps[1][1] == steps[0]
+        assert [update.done for update in silo.steps] == steps
+        assert len(silo.losses) == 6
+        assert silo.steps[1].planned == steps[0]
     if rates is not None:
         assert own["rates"] == pytest.approx(rates)
         assert_equal(restarted.model, steady.model)

@@ -141,8 +141,9 @@ def attach(
 
         # The process began with a run for the script's own loop. One for a trainer takes over its connection.
         silo = _run.hand_over()
-        tests = _role == "Evaluate"
-        _run = trainers.TrainerRun(silo, tests=tests, examples=examples, held_out=held_out, steps=steps, keep=keep)
+        _run = trainers.TrainerRun(
+            silo, is_test_silo=_role == "Evaluate", examples=examples, held_out=held_out, steps=steps, keep=keep
+        )
         trainers.attach(trainer, _run)
     return trainer
 

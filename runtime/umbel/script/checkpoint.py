@@ -88,6 +88,7 @@ class KeptObjects:
 
     def __init__(self, keep: Sequence[Any]) -> None:
         self._keep = list(keep)
+        # A checkpoint stores these, and is refused if they differ. So the classes that trainers keep cannot be renamed.
         self._type_names = [type(kept).__name__ for kept in self._keep]
         self._accesses = [_make_state_access(kept) for kept in self._keep]
         _refuse_inner_objects(self._keep)

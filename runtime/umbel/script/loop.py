@@ -138,7 +138,7 @@ class LoopRun(ScriptRun):
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
-            self._close(self._declared("exchange", metrics))
+            self._run_closing_round(self._check_metrics("exchange", metrics))
             return True
         self._require_loop("exchange")
         current = self._round
@@ -147,7 +147,7 @@ class LoopRun(ScriptRun):
         self._epoch = Epoch.EXCHANGED
         ends_round = current.work is Work.SKIPPED or self._item == self._last_of_round
         if ends_round:
-            self._end_round(current, self._declared("exchange", metrics))
+            self._end_round(current, self._check_metrics("exchange", metrics))
         return ends_round
 
     def _has_left_loop(self) -> bool:
@@ -176,7 +176,7 @@ class LoopRun(ScriptRun):
 
     # ---- checkpoints
 
-    def _checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
+    def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._silo.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.

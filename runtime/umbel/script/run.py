@@ -200,7 +200,7 @@ class ScriptRun(ABC):
         """Returns the link, for the run of a trainer that takes this one's place."""
 
     @abstractmethod
-    def _checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
+    def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         """Returns the checkpoint that goes with an update, and a function that writes what it still lacks."""
 
     # ---- the start and the end
@@ -312,8 +312,8 @@ class ScriptRun(ABC):
         self._round = None
         self._model.load()
 
-    def _close(self, metrics: Mapping[str, float]) -> None:
-        """The closing round: sends what the script has made of its weights since its loop, such as its best ones."""
+    def _run_closing_round(self, metrics: Mapping[str, float]) -> None:
+        """Sends what the script has made of its weights since its loop, such as its best ones."""
         self._stage = Stage.CLOSED
         self._epoch = Epoch.EXCHANGED
         if self._closed_before_restart:
@@ -334,7 +334,7 @@ class ScriptRun(ABC):
         # An epoch that the script has ended by itself is complete, even if its loader had more batches.
         planned = current.planned if paused else current.done
         closing = self._stage is Stage.CLOSED
-        checkpoint, save = self._checkpoint(current, paused=paused)
+        checkpoint, save = self._prepare_checkpoint(current, paused=paused)
         trained = Trained(
             metrics=metrics,
             done=current.done,
@@ -353,7 +353,7 @@ class ScriptRun(ABC):
 
     def _convert_to_optimizer_steps(self, trained: Trained) -> Trained:
         """Counts the work in the optimizer's steps, which are fewer than the batches if gradients are accumulated."""
-        steps, corrected, remarks = self._model.weights.watched()
+        steps, corrected, remarks = self._model.weights.get_watched_steps()
         if not (steps or trained.paused):
             self._check_skipped_steps()
             return trained._replace(done=0, planned=0)
@@ -388,7 +388,7 @@ class ScriptRun(ABC):
             raise ScriptError(INSIDE_ROUND)
         if self._epoch is Epoch.REPORTED:
             raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
-        validated = Validated(examples, self._declared("report", metrics))
+        validated = Validated(examples, self._check_metrics("report", metrics))
         # Round 0 is evaluated only in a job without training. Its test silos get no pooled values, and need none.
         only_evaluates = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
         if self._model.has_changed():
@@ -403,7 +403,7 @@ class ScriptRun(ABC):
         if not only_evaluates:
             for name in metrics.keys() - self._silo.task.published.keys():
                 self._silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
-        return self._published(metrics)
+        return self._get_published(metrics)
 
     def _repeat_validation(self) -> None:
         """Sends the earlier metrics of this model, after a closing round that has changed nothing.
@@ -427,7 +427,7 @@ class ScriptRun(ABC):
         while self._silo.task.kind == "evaluate":
             self._silo.answer(answer if self._model.has_loaded_task_model() else Nothing())
 
-    def _published(self, names: Iterable[str]) -> dict[str, float]:
+    def _get_published(self, names: Iterable[str]) -> dict[str, float]:
         return {name: self._silo.task.published.get(name, math.nan) for name in names}
 
     # ---- checks
@@ -436,7 +436,7 @@ class ScriptRun(ABC):
         if self._stage is not Stage.IN_LOOP:
             raise ScriptError(f"`{function}` is called outside the loop over `rounds`; move it inside")
 
-    def _declared(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
+    def _check_metrics(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
         """Returns the metrics as floats. Raises ScriptError for one that the job has not declared."""
         for name in metrics:
             if name not in self._silo.task.metrics:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
 import torch
@@ -30,45 +30,46 @@ class TorchWeights(Weights):
         if isinstance(module, torch.nn.parallel.DistributedDataParallel):
             module = module.module
         self._module = module
-        self._first = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if tensor.isfinite().all()}
+        tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if tensor.isfinite().all()}
+        self._initial_tensors = tensors
         parameters = set(module.parameters())
-        buffers = {name for name, tensor in self._first.items() if tensor not in parameters}
-        adapted = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
-        frozen = {name for name, tensor in self._first.items() if tensor in adapted and not tensor.requires_grad}
+        in_peft = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
         self.description = ModelDescription(
-            {name: (*tensor.shape, *([2] if tensor.is_complex() else [])) for name, tensor in self._first.items()},
-            group_tied_names(self._first),
-            buffers,
-            frozen,
-            {name: tensor.data_ptr() for name, tensor in self._first.items()},
+            shapes={name: _get_sent_shape(tensor) for name, tensor in tensors.items()},
+            tied=group_tied_names(tensors),
+            buffers={name for name, tensor in tensors.items() if tensor not in parameters},
+            frozen={name for name, tensor in tensors.items() if tensor in in_peft and not tensor.requires_grad},
+            addresses={name: tensor.data_ptr() for name, tensor in tensors.items()},
         )
 
-    def _tensors(self) -> dict[str, torch.Tensor]:
-        """Pruning gives a parameter another name, and moving the module replaces its buffers."""
-        present = unwrapped_state_dict(self._module)
-        tensors = {name: present.get(name, first) for name, first in self._first.items()}
-        known = set(tensors.values())
-        if self._dtypes:  # the job's model is known
-            known -= {tensors[name] for name in self.description.frozen}
-            known |= {tensors[name] for name in self._dtypes}
-        for name, tensor in present.items():
-            if tensor.requires_grad and tensor not in known:
+    def _find_tensors(self) -> dict[str, torch.Tensor]:
+        """Returns the current tensors by their initial names. Raises ScriptError if a trained one would not be sent."""
+        # Moving the module replaces its buffers, so they are looked up anew. Pruning gives a parameter another name, so
+        # a name that is gone keeps its initial tensor.
+        current = unwrapped_state_dict(self._module)
+        tensors = {name: current.get(name, initial) for name, initial in self._initial_tensors.items()}
+        sent = set(tensors.values())
+        if self._dtypes:  # the job's model is known, and with it which frozen weights are sent after all
+            sent -= {tensors[name] for name in self.description.frozen}
+            sent |= {tensors[name] for name in self._dtypes}
+        for name, tensor in current.items():
+            if tensor.requires_grad and tensor not in sent:
                 raise ScriptError(f"{name!r} is trained, but is not in the job's model; set it up before `rounds`")
         return tensors
 
     def _get(self, names: Collection[str]) -> Named:
-        tensors = self._tensors()
+        tensors = self._find_tensors()
         return ((name, as_sent(tensors[name])) for name in names)
 
     def _set(self, arrays: Named) -> None:
-        tensors = self._tensors()
+        tensors = self._find_tensors()
         for name, array in arrays:
             tensors[name].detach().copy_(as_received(array, tensors[name]))
 
     def check_optimizers(self, objects: Iterable[Any]) -> None:
-        known = set(self._module.parameters())
-        for group in (group for optimizer in objects for group in getattr(optimizer, "param_groups", ())):
-            for tensor in (tensor for tensor in group["params"] if tensor.requires_grad and tensor not in known):
+        parameters = set(self._module.parameters())
+        for tensor in _iter_optimized_tensors(objects):
+            if tensor.requires_grad and tensor not in parameters:
                 raise ScriptError(
                     f"an optimizer trains a tensor of shape {tuple(tensor.shape)} outside the model, such as the head "
                     "of a loss, which would differ between the silos; make its module an attribute of the model (of "
@@ -77,13 +78,25 @@ class TorchWeights(Weights):
                 )
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
-        tensors = self._tensors()
-        added = {tensors[name]: as_received(array, tensors[name]) for name, array in correction}
+        tensors = self._find_tensors()
+        by_tensor = {tensors[name]: as_received(array, tensors[name]) for name, array in correction}
         self._context = Context(strategy=task.strategy, strategy_parameters=task.parameters)
         mu = task.parameters.get("mu", 0.0)
-        steps = OptimizerSteps(self._module, mu, correction=added, plain_rate=task.plain_rate, ctx=self._context)
+        steps = OptimizerSteps(self._module, mu, correction=by_tensor, plain_rate=task.plain_rate, ctx=self._context)
         self._steps = until.enter_context(steps)
 
-    def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
-        corrected = [name for name, tensor in self._tensors().items() if tensor in self._steps.corrected]
+    def get_watched_steps(self) -> tuple[int, Sequence[str], Collection[Remark]]:
+        corrected = [name for name, tensor in self._find_tensors().items() if tensor in self._steps.corrected]
         return self._steps.max_per_parameter, corrected, self._context._progress.remarks
+
+
+def _get_sent_shape(tensor: torch.Tensor) -> tuple[int, ...]:
+    """A complex tensor is sent with one more axis, for its real and imaginary parts."""
+    return (*tensor.shape, 2) if tensor.is_complex() else tuple(tensor.shape)
+
+
+def _iter_optimized_tensors(objects: Iterable[Any]) -> Iterator[torch.Tensor]:
+    """Yields the parameters of those objects that are optimizers."""
+    for candidate in objects:
+        for group in getattr(candidate, "param_groups", ()):
+            yield from group["params"]

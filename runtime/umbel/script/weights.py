@@ -78,7 +78,7 @@ class Weights(ABC):
         to the gradients: the proximal term, and ``correction``."""
         raise ScriptError(f"{task.strategy} needs a torch module; use another strategy, or `federate`")
 
-    def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
+    def get_watched_steps(self) -> tuple[int, Sequence[str], Collection[Remark]]:
         """Returns the steps since `watch`, the names of the tensors that have got the terms, and any notices."""
         raise NotImplementedError
 

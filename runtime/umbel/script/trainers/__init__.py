@@ -16,7 +16,7 @@ from umbel.script.trainers.run import TrainerRun
 __all__ = ["TrainerRun", "attach"]
 
 # By the package of a trainer's class: our module for it, and the method that trains.
-KNOWN = {
+ADAPTERS = {
     "lightning": ("lightning", "fit"),
     "pytorch_lightning": ("lightning", "fit"),
     "transformers": ("transformers", "train"),
@@ -27,20 +27,21 @@ KINDS = "the Trainer of Lightning or Hugging Face, or a Keras model"
 
 def attach(trainer: Any, run: TrainerRun) -> None:
     """Wraps the method that trains, of this one object. A callback alone could not pass it a checkpoint."""
-    for kind in type(trainer).__mro__:
-        package = kind.__module__.partition(".")[0]
-        if package in KNOWN and kind.__name__ == "Trainer":  # a base class of Keras' models has this name too
+    # The framework is recognized by names, since `isinstance` would need all of them imported.
+    for base in type(trainer).__mro__:
+        package = base.__module__.partition(".")[0]
+        if package in ADAPTERS and base.__name__ == "Trainer":  # a base class of Keras' models has this name too
             break
     else:
         raise ScriptError(f"`attach` is given a {type(trainer).__name__}; give it {KINDS}, or use `rounds`")
-    module, method = KNOWN[package]
+    module, method = ADAPTERS[package]
     if run.round_steps and module != "transformers":
         raise ScriptError("`steps` is for Hugging Face; set Lightning's val_check_interval, or Keras' steps_per_epoch")
     run_training = importlib.import_module(f"{__name__}.{module}").run_training
-    plain: Callable[..., Any] = getattr(trainer, method)
+    original: Callable[..., Any] = getattr(trainer, method)
 
-    def attached(*arguments: Any, **named: Any) -> Any:
+    def attached(*args: Any, **kwargs: Any) -> Any:
         with run.fitting(method):
-            return run_training(run, trainer, package, plain, *arguments, **named)
+            return run_training(run, trainer, package, original, *args, **kwargs)
 
     setattr(trainer, method, attached)

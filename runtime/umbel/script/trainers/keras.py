@@ -23,33 +23,40 @@ from umbel.script.messages import ModelDescription
 from umbel.script.trainers.run import TrainerRun
 from umbel.script.weights import Named, Weights
 
-DECIDING = (keras.callbacks.EarlyStopping, keras.callbacks.ReduceLROnPlateau, keras.callbacks.ModelCheckpoint)
-CLOSING = ("use_ema", "restore_best_weights")  # with these, `fit` replaces the weights at its end
-COUNTED = ("best", "best_epoch", "best_weights", "wait", "cooldown_counter")
+MONITORING_CALLBACKS = (
+    keras.callbacks.EarlyStopping,
+    keras.callbacks.ReduceLROnPlateau,
+    keras.callbacks.ModelCheckpoint,
+)
+CLOSING_SETTINGS = ("use_ema", "restore_best_weights")  # with these, `fit` replaces the weights at its end
+CALLBACK_STATE = ("best", "best_epoch", "best_weights", "wait", "cooldown_counter")
 
 
-def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., Any], *given: Any, **named: Any) -> Any:
+def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     run.check_ranks(1, "give a Keras model one rank")
-    call = inspect.signature(keras.Model.fit).bind(model, *given, **named).arguments
+    call = inspect.signature(keras.Model.fit).bind(model, *args, **kwargs).arguments
     call.pop("self")
-    held_out = _held_out(run, call)
-    if run.tests:
-        return _test(run, model, call, held_out)
+    held_out = _count_held_out(run, call)
+    if run.is_test_silo:
+        return _evaluate_each_model(run, model, call, held_out)
     split = 0 if call.get("validation_data") is not None else call.get("validation_split", 0)
-    rows = _rows(call.get("x"))
-    examples = run.count("examples", range(_kept_rows(len(rows), split)) if split and rows is not None else rows)
-    own = keras.tree.flatten(call.get("callbacks") or [])
+    rows = _get_countable_rows(call.get("x"))
+    if split and rows is not None:
+        rows = range(_count_training_rows(len(rows), split))
+    examples = run.count_examples("examples", rows)
+    user_callbacks = keras.tree.flatten(call.get("callbacks") or [])
     call["callbacks"] = [
-        KerasRounds(run, examples, held_out, own, partial(_validate, run, model, call, held_out)),
-        *own,
+        KerasRounds(run, examples, held_out, user_callbacks, partial(_validate, run, model, call, held_out)),
+        *user_callbacks,
     ]
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
     return fit(**call)
 
 
-def _rows(x: Any) -> Any:
-    """Returns what `TrainerRun.count` can count. The length of a dataset of batches is not that of its examples."""
+def _get_countable_rows(x: Any) -> Any:
+    """Returns a range or a DataLoader for `TrainerRun.count_examples`. Returns None for a dataset of batches, whose
+    length is not that of its examples."""
     first = next(iter(keras.tree.flatten(x)), None)
     shape = getattr(first, "shape", None)
     if shape:
@@ -57,24 +64,27 @@ def _rows(x: Any) -> Any:
     return x if hasattr(x, "batch_sampler") else None  # a DataLoader
 
 
-def _kept_rows(count: int, validation_split: float) -> int:
+def _count_training_rows(count: int, validation_split: float) -> int:
     return math.floor(count * (1.0 - validation_split))
 
 
-def _held_out(run: TrainerRun, call: dict[str, Any]) -> int:
+def _count_held_out(run: TrainerRun, call: dict[str, Any]) -> int:
+    """Returns the number of examples in a validation; 0 if there is none. ``call``: the arguments of `fit`."""
     data = call.get("validation_data")
     if data is not None:
-        rows = _rows(data[0] if isinstance(data, tuple | list) else data)
-    elif call.get("validation_split") and (rows := _rows(call.get("x"))) is not None:
-        rows = rows[_kept_rows(len(rows), call["validation_split"]) :]
-    elif run.tests:
+        rows = _get_countable_rows(data[0] if isinstance(data, tuple | list) else data)
+    elif call.get("validation_split") and (rows := _get_countable_rows(call.get("x"))) is not None:
+        rows = rows[_count_training_rows(len(rows), call["validation_split"]) :]
+    elif run.is_test_silo:
         rows = None
     else:
         return 0
-    return run.count("held_out", None if call.get("validation_steps") else rows)
+    # With validation_steps only some rows are validated, so the script has to declare their number.
+    return run.count_examples("held_out", None if call.get("validation_steps") else rows)
 
 
-def _test(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> Any:
+def _evaluate_each_model(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> Any:
+    """Takes the place of `fit` in a test silo."""
     while True:
         _validate(run, model, call, held_out)
         if not run.next_test():
@@ -84,32 +94,32 @@ def _test(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> A
 def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
     """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
     data = call.get("validation_data")
-    if data is None:
+    if data is None:  # validation_split holds out the last rows
         arrays = (call["x"], call.get("y"), call.get("sample_weight"))
         data = keras.tree.map_structure(lambda array: None if array is None else array[-held_out:], arrays)
     x, y, weights = keras.utils.unpack_x_y_sample_weight(data)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
     values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, held_out)], return_dict=True)
-    _pooled(run, model, held_out, values)
+    _pool_metrics(run, model, held_out, values)
 
 
-def _pooled(run: TrainerRun, model: Any, held_out: int, values: dict[str, Any]) -> dict[str, float]:
+def _pool_metrics(run: TrainerRun, model: Any, held_out: int, values: dict[str, Any]) -> dict[str, float]:
     means, remarks = without_counts(values, model)
     for remark in remarks:
         run.remark(*remark)
-    return run.pooled(held_out, {f"val_{name}": value for name, value in means.items()})
+    return run.pool_metrics(held_out, {f"val_{name}": value for name, value in means.items()})
 
 
 class KerasWeights(Weights):
-    """Under JAX, a training holds the values elsewhere. Reading ``callback.model`` puts them into the variables."""
+    """The weights of a Keras model during `fit`. ``callback``: one of its callbacks."""
 
     def __init__(self, callback: Any) -> None:
         self._callback = callback
         self._variables = weights_by_name(callback.model)
         if not (callback.model.built and self._variables):
             raise ScriptError("the model has no weights yet; begin it with keras.Input, or call `build` before `fit`")
-        adapted = next(_adapted(callback.model), None)
+        adapted = next(_find_adapted_layers(callback.model), None)
         if adapted:
             raise ScriptError(
                 f"{adapted!r} is adapted to each silo's own data, so they would train different models; give the "
@@ -119,25 +129,29 @@ class KerasWeights(Weights):
         untrained = [name for name, variable in self._variables.items() if not variable.trainable]
         self.description = ModelDescription(shapes, [[name] for name in shapes], untrained)
 
-    def _get(self, names: Collection[str]) -> Named:
+    def _sync_variables(self) -> None:
+        """Under JAX, `fit` holds the values outside the variables. Reading a callback's ``model`` writes them back."""
         self._callback.model  # noqa: B018
-        return ((name, _sent(self._variables[name])) for name in names)
+
+    def _get(self, names: Collection[str]) -> Named:
+        self._sync_variables()
+        return ((name, _to_numpy(self._variables[name])) for name in names)
 
     def _set(self, arrays: Named) -> None:
-        self._callback.model  # noqa: B018
+        self._sync_variables()
         for name, array in arrays:
             self._variables[name].assign(array.copy())  # a backend may keep the array itself
 
 
-def _adapted(layer: Any) -> Iterator[str]:
+def _find_adapted_layers(layer: Any) -> Iterator[str]:
     """Yields the names of the Normalization layers that take their statistics from `adapt`."""
     if isinstance(layer, keras.layers.Normalization) and layer.weights:
         yield layer.name
     for inner in getattr(layer, "layers", ()):
-        yield from _adapted(inner)
+        yield from _find_adapted_layers(inner)
 
 
-def _sent(variable: Any) -> Any:
+def _to_numpy(variable: Any) -> Any:
     value = keras.ops.cast(variable, "float32") if variable.dtype == "bfloat16" else variable
     return np.asarray(keras.ops.convert_to_numpy(value))
 
@@ -167,19 +181,23 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         self._validate = validate
         self._examples = examples
         self._held_out = held_out
-        self._deciding = [callback for callback in others if isinstance(callback, DECIDING)]
-        self._is_cut = False
+        self._monitoring = [callback for callback in others if isinstance(callback, MONITORING_CALLBACKS)]
+        self._is_cut_short = False
 
     def on_train_begin(self, logs: Any = None) -> None:
+        # The optimizer's variables have to exist before a checkpoint is written or restored.
         if not self.model.optimizer.built:
             self.model.optimizer.build(self.model.trainable_variables)
-        for holder in (self.model.optimizer, *self._deciding):
-            for setting in (name for name in CLOSING if getattr(holder, name, False)):
-                self._run.closes_by = setting
-        monitored = [callback.monitor for callback in self._deciding if getattr(callback, "save_best_only", True)]
+        for owner in (self.model.optimizer, *self._monitoring):
+            for setting in CLOSING_SETTINGS:
+                if getattr(owner, setting, False):
+                    self._run.closes_by = setting
+        # A ModelCheckpoint decides by its metric only with save_best_only. The other two always do.
+        monitored = [callback.monitor for callback in self._monitoring if getattr(callback, "save_best_only", True)]
         self._run.start(KerasWeights(self), self._examples, monitored, keep=[self])
 
     def on_epoch_begin(self, epoch: int, logs: Any = None) -> None:
+        # Everything else is in `state_dict`, since this callback is among the kept objects.
         def save(path: Path) -> None:
             path.write_text(str(epoch))
 
@@ -189,13 +207,14 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
 
     def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
         if self._run.step():
+            # This leaves the epoch. `on_test_begin` takes it back before it can end `fit` too.
             self.model.stop_training = True
-            self._is_cut = True
+            self._is_cut_short = True
 
     def on_test_begin(self, logs: Any = None) -> None:
-        if self._is_cut:
+        if self._is_cut_short:
             self.model.stop_training = False
-            self._is_cut = False
+            self._is_cut_short = False
         self._run.end_round()
 
     def on_test_batch_begin(self, batch: int, logs: Any = None) -> None:
@@ -203,21 +222,24 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
             self._run.check_validated_weights()
 
     def on_epoch_end(self, epoch: int, logs: Any = None) -> None:
-        self.on_test_begin()
+        self.on_test_begin()  # it ends the round if the epoch had no validation
         values = {key.removeprefix("val_"): value for key, value in logs.items() if key.startswith("val_")}
         if values:
-            logs.update(_pooled(self._run, self.model, self._held_out, values))
+            logs.update(_pool_metrics(self._run, self.model, self._held_out, values))
         self.model.stop_training |= self._run.is_over
 
     def _variables(self) -> list[Any]:
         return [*self.model.variables, *self.model.optimizer.variables]
 
     def state_dict(self) -> dict[str, Any]:
-        counted = [{name: vars(one)[name] for name in COUNTED if name in vars(one)} for one in self._deciding]
-        return {"variables": [_sent(variable) for variable in self._variables()], "callbacks": counted}
+        states = []
+        for callback in self._monitoring:
+            attributes = vars(callback)
+            states.append({name: attributes[name] for name in CALLBACK_STATE if name in attributes})
+        return {"variables": [_to_numpy(variable) for variable in self._variables()], "callbacks": states}
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         for variable, value in zip(self._variables(), state["variables"], strict=True):
             variable.assign(value)
-        for callback, counted in zip(self._deciding, state["callbacks"], strict=True):
-            vars(callback).update(counted)
+        for callback, attributes in zip(self._monitoring, state["callbacks"], strict=True):
+            vars(callback).update(attributes)

@@ -41,53 +41,60 @@ SAME_ROWS = (
 
 
 def run_training(
-    run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any], *given: Any, **named: Any
+    run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any], *args: Any, **kwargs: Any
 ) -> None:
-    call = inspect.signature(fit).bind(*given, **named)
+    call = inspect.signature(fit).bind(*args, **kwargs)
     interval = getattr(trainer, "val_check_interval", None)  # Lightning keeps a time elsewhere
+    # An int is a number of batches, and a float a fraction of an epoch. The default is 1.0.
     if not isinstance(interval, int) and interval != 1:
         raise ScriptError(OTHER_INTERVAL)
     lightning = importlib.import_module("lightning.pytorch" if package == "lightning" else package)
     strategies = lightning.strategies
-    is_known = isinstance(trainer.strategy, strategies.DDPStrategy) or trainer.world_size == 1
-    if not is_known or isinstance(trainer.strategy, strategies.DeepSpeedStrategy):
+    is_supported = isinstance(trainer.strategy, strategies.DDPStrategy) or trainer.world_size == 1
+    if not is_supported or isinstance(trainer.strategy, strategies.DeepSpeedStrategy):
         raise ScriptError(f"`attach` does not work with {type(trainer.strategy).__name__}; set strategy='ddp'")
     run.check_ranks(trainer.world_size, "set devices to LOCAL_WORLD_SIZE, and num_nodes to WORLD_SIZE // devices")
-    base = lightning.Callback  # Lightning has two packages, whose classes do not mix
     for name in AVERAGING:
         if any(isinstance(callback, getattr(lightning.callbacks, name, ())) for callback in trainer.callbacks):
             run.closes_by = name
     rounds = LightningIntervals if isinstance(interval, int) else LightningEpochs
-    callback = type("UmbelRounds", (LightningTests if run.tests else rounds, base), {})(run)
+    hooks = LightningTests if run.is_test_silo else rounds
+    # Lightning has two packages, whose classes do not mix. So the base class is known only now.
+    base = lightning.Callback
+    callback = type("UmbelRounds", (hooks, base), {})(run)
     trainer.callbacks.insert(0, callback)
     reloader = type("UmbelReloader", (CheckpointReloader, base), {})(run)
     trainer.callbacks.append(reloader)
     try:
-        if run.tests:
-            _test(run, trainer, call.arguments)
+        if run.is_test_silo:
+            _evaluate_each_model(run, trainer, call.arguments)
         else:
-            call.arguments.update({"ckpt_path": run.resumed, "weights_only": False} if run.resumed else {})
+            if run.resumed:
+                call.arguments.update(ckpt_path=run.resumed, weights_only=False)
             fit(*call.args, **call.kwargs)
     finally:
         trainer.callbacks.remove(callback)
         trainer.callbacks.remove(reloader)
 
 
-def _test(run: TrainerRun, trainer: Any, given: dict[str, Any]) -> None:
-    first = given.get("train_dataloaders")
-    datamodule = first if hasattr(first, "val_dataloader") else given.get("datamodule")
+def _evaluate_each_model(run: TrainerRun, trainer: Any, arguments: dict[str, Any]) -> None:
+    """Takes the place of `fit` in a test silo. ``arguments``: those of `fit`."""
+    train_data = arguments.get("train_dataloaders")  # `fit` also takes a datamodule in this position
+    datamodule = train_data if hasattr(train_data, "val_dataloader") else arguments.get("datamodule")
     while True:
-        trainer.validate(given["model"], given.get("val_dataloaders"), datamodule=datamodule, verbose=False)
+        trainer.validate(arguments["model"], arguments.get("val_dataloaders"), datamodule=datamodule, verbose=False)
         if not (run.started and run.next_test()):
             return
 
 
-def _countable(loaders: Any) -> Any:
+def _get_single_loader(loaders: Any) -> Any:
+    """Returns None for several loaders or another iterable, whose examples cannot be counted."""
     return loaders if isinstance(loaders, torch.utils.data.DataLoader) else None
 
 
 def _repeats_first_batches(trainer: Any) -> bool:
-    loader = _countable(trainer.train_dataloader)
+    """Whether limit_train_batches cuts off a loader that may have the same order in each epoch."""
+    loader = _get_single_loader(trainer.train_dataloader)
     if loader is None or trainer.overfit_batches or trainer.num_training_batches >= (length_of(loader) or math.inf):
         return False
     is_stream = isinstance(loader.dataset, torch.utils.data.IterableDataset)
@@ -95,18 +102,18 @@ def _repeats_first_batches(trainer: Any) -> bool:
 
 
 def _end_resuming(trainer: Any) -> None:
-    """Lightning treats the whole epoch after a checkpoint as a resumed one, and leaves out steps of schedulers."""
+    """Clears the loops' flags of a restart. With them, Lightning would leave out steps of schedulers in this epoch."""
     for loop in (trainer.fit_loop, trainer.fit_loop.epoch_loop, trainer.fit_loop.epoch_loop.val_loop):
         loop.on_iteration_done()
 
 
 def _save(trainer: Any, path: Path) -> None:
-    own = trainer.strategy.checkpoint_io
+    original_io = trainer.strategy.checkpoint_io
     trainer.strategy.checkpoint_io = DirectCheckpointIO()
     try:
         trainer.save_checkpoint(path, weights_only=False)
     finally:
-        trainer.strategy.checkpoint_io = own
+        trainer.strategy.checkpoint_io = original_io
 
 
 class DirectCheckpointIO:
@@ -116,7 +123,7 @@ class DirectCheckpointIO:
         torch.save(checkpoint, path)
 
 
-class Trainable:
+class Trainable:  # checkpoints store this name; see `KeptObjects`
     """Which layers are trained. Lightning's checkpoint lacks that, so a restart would freeze a fine-tuned backbone."""
 
     def __init__(self, module: torch.nn.Module) -> None:
@@ -146,19 +153,23 @@ class CheckpointReloader:
 
 
 class LightningValidations:
+    """The hooks for a validation, which all our callbacks share."""
+
     def __init__(self, run: TrainerRun) -> None:
         self._run = run
 
-    def _held_out(self, trainer: Any) -> int:
-        is_whole = isinstance(trainer.limit_val_batches, float) and trainer.limit_val_batches == 1
-        return self._run.count("held_out", _countable(trainer.val_dataloaders) if is_whole else None)
+    def _count_held_out(self, trainer: Any) -> int:
+        # The float 1.0 means all batches, and the int 1 a single one.
+        uses_all_batches = isinstance(trainer.limit_val_batches, float) and trainer.limit_val_batches == 1
+        loader = _get_single_loader(trainer.val_dataloaders) if uses_all_batches else None
+        return self._run.count_examples("held_out", loader)
 
-    def _pooled(self, trainer: Any) -> dict[str, float]:
-        """Without ``sync_dist``, each rank has logged the mean of its own part."""
+    def _pool_metrics(self, trainer: Any) -> dict[str, float]:
         logged = trainer.callback_metrics
+        # Without ``sync_dist``, each rank has logged the mean of its own part.
         if isinstance(getattr(trainer.val_dataloaders, "sampler", None), torch.utils.data.DistributedSampler):
-            logged = self._run.mean_of_ranks(logged)
-        return self._run.pooled(self._held_out(trainer), logged)
+            logged = self._run.average_over_ranks(logged)
+        return self._run.pool_metrics(self._count_held_out(trainer), logged)
 
     def on_validation_batch_start(self, trainer: Any, module: Any, batch: Any, index: int, *_: Any, **__: Any) -> None:
         if index == 0:
@@ -170,23 +181,24 @@ class LightningTests(LightningValidations):
 
     def on_validation_start(self, trainer: Any, module: Any) -> None:
         if not self._run.started:
-            self._run.start(TorchWeights(module), self._held_out(trainer))
+            self._run.start(TorchWeights(module), self._count_held_out(trainer))
         self._run.begin_test()
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
-        self._pooled(trainer)
+        self._pool_metrics(trainer)
 
 
 class LightningRounds(LightningValidations):
     """The first of the trainer's callbacks, so that the others see the global model and the pooled metrics."""
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
-        deciding = [*trainer.early_stopping_callbacks, *trainer.checkpoint_callbacks]
-        deciding += [config for config in trainer.lr_scheduler_configs if config.reduce_on_plateau]
-        monitored = {getattr(holder, "monitor", None) or "step" for holder in deciding} - {"step", "epoch"}
+        monitoring = [*trainer.early_stopping_callbacks, *trainer.checkpoint_callbacks]
+        monitoring += [config for config in trainer.lr_scheduler_configs if config.reduce_on_plateau]
+        # A callback that monitors nothing, the step or the epoch does not decide by the silo's data.
+        monitored = {getattr(owner, "monitor", None) or "step" for owner in monitoring} - {"step", "epoch"}
         if trainer.val_dataloaders is not None:
-            self._held_out(trainer)  # if it cannot be counted, say so now
-        examples = self._run.count("examples", _countable(trainer.train_dataloader))
+            self._count_held_out(trainer)  # if it cannot be counted, say so now
+        examples = self._run.count_examples("examples", _get_single_loader(trainer.train_dataloader))
         weights = TorchWeights(module)
         weights.check_optimizers(trainer.optimizers)
         self._run.start(weights, examples, sorted(monitored), keep=[Trainable(module)])
@@ -205,7 +217,7 @@ class LightningRounds(LightningValidations):
     def on_validation_end(self, trainer: Any, module: Any) -> None:
         if not trainer.sanity_checking:
             logged = trainer.callback_metrics
-            for key, value in self._pooled(trainer).items():
+            for key, value in self._pool_metrics(trainer).items():
                 logged[key].fill_(value)  # in place, since Lightning fills the dict again whenever it is read
 
 
@@ -216,7 +228,7 @@ class LightningEpochs(LightningRounds):
         self._validate_initial_model(trainer)
         if self._run.resumed:  # Lightning takes the epoch before the checkpoint for unfinished
             _end_resuming(trainer)
-        self._validated_after = trainer.val_check_batch
+        self._original_val_check_batch = trainer.val_check_batch
         batches = trainer.num_training_batches
         steps = batches if math.isinf(batches) else math.ceil(batches / trainer.accumulate_grad_batches)
         if trainer.max_steps >= 0 and module.automatic_optimization:
@@ -225,7 +237,10 @@ class LightningEpochs(LightningRounds):
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
         is_last = trainer.is_last_batch or index + 1 == trainer.num_training_batches
-        if (is_last or (index + 1) % trainer.accumulate_grad_batches == 0) and self._run.step() and not is_last:
+        optimizer_has_stepped = is_last or (index + 1) % trainer.accumulate_grad_batches == 0
+        if optimizer_has_stepped and self._run.step() and not is_last:
+            # The round was committed at its deadline. Make this the epoch's last batch, with a validation after it.
+            # Lightning has already passed the point at which a last batch steps the epoch's schedulers.
             loop = trainer.fit_loop.epoch_loop
             loop.batch_progress.is_last_batch = True
             trainer.val_check_batch = index + 1
@@ -233,7 +248,7 @@ class LightningEpochs(LightningRounds):
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         self._run.end_round()
-        trainer.val_check_batch = self._validated_after
+        trainer.val_check_batch = self._original_val_check_batch
         trainer.should_stop = trainer.should_stop or self._run.is_over
 
 
@@ -243,9 +258,11 @@ class LightningIntervals(LightningRounds):
     It does not end early at a deadline, because Lightning cannot leave out batches inside an epoch.
     """
 
-    _is_due = False  # the last batch was the end of an interval
-    _epoch_generators: Any = None  # their states at the epoch's start, from which its order of rows follows
-    _saves_inside_epoch = False  # and not at an epoch's start, or for the script's own checkpoints
+    _interval_has_ended = False  # the last batch was the end of an interval
+    _epoch_generators: Any = (
+        None  # the random generators' states at the epoch's start, from which its order of rows follows
+    )
+    _saves_inside_epoch = False  # the checkpoint that is being written is ours, and from the middle of an epoch
     _loaded: dict[str, Any] | None = None  # what such a checkpoint had besides Lightning's own
 
     def on_save_checkpoint(self, trainer: Any, module: Any, checkpoint: dict[str, Any]) -> None:
@@ -274,6 +291,7 @@ class LightningIntervals(LightningRounds):
         progress.total.ready = progress.total.completed  # the checkpoint is from the start of a batch
         progress.is_last_batch = False
         batches = trainer.fit_loop._data_fetcher
+        # The epoch's order of rows follows from the samplers' epoch, and from the generators' states at its start.
         for loader in batches.combined_loader.flattened:
             for holder in (loader, getattr(loader, "batch_sampler", None)):
                 sampler: Any = getattr(holder, "sampler", None)
@@ -288,14 +306,14 @@ class LightningIntervals(LightningRounds):
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         self._validate_initial_model(trainer)
-        if not self._run.training:
+        if not self._run.has_open_round:
             self._begin_round(trainer)
         self._epoch_generators = default_generator_states()
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
-        if self._is_due:  # no validation has ended the round
+        if self._interval_has_ended:  # no validation has ended the round
             self._run.end_round()
-        if not self._run.training:
+        if not self._run.has_open_round:
             self._saves_inside_epoch = True
             self._begin_round(trainer)
             self._saves_inside_epoch = False
@@ -303,18 +321,21 @@ class LightningIntervals(LightningRounds):
     def _begin_round(self, trainer: Any) -> None:
         if self._run.resumed:
             _end_resuming(trainer)
-        self._is_due = False
+        self._interval_has_ended = False
         self._run.begin_round(0, partial(_save, trainer))
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        # With check_val_every_n_epoch=None, Lightning counts the interval across epochs.
         position = trainer.fit_loop.total_batch_idx if trainer.check_val_every_n_epoch is None else index
-        self._is_due = (position + 1) % trainer.val_check_interval == 0
-        trainer.should_stop = trainer.should_stop or self._run.is_capped or (self._is_due and self._run.is_over)
+        self._interval_has_ended = (position + 1) % trainer.val_check_interval == 0
+        must_stop = self._run.is_capped or (self._interval_has_ended and self._run.is_over)
+        trainer.should_stop = trainer.should_stop or must_stop
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         """The batches after an epoch's last validation belong to the next round, if there is one."""
+        # A negative maximum means that there is none.
         is_last = 0 <= trainer.max_steps <= trainer.global_step or 0 <= trainer.max_epochs <= trainer.current_epoch + 1
         # A stream may be shorter than the interval, which then never ends.
         is_short = trainer.fit_loop.batch_idx + 1 < trainer.val_check_interval and trainer.check_val_every_n_epoch
-        if self._is_due or is_last or is_short or trainer.should_stop:
+        if self._interval_has_ended or is_last or is_short or trainer.should_stop:
             self._run.end_round()

@@ -5,6 +5,10 @@ checkpoint is written at the top of each round, and a restarted trainer goes on 
 
 If it was ended between its exchange and the next top, it repeats the committed round without sending it, and the global
 model replaces the result. Its callbacks then see the pooled metrics as before.
+
+The callbacks call `start` once. In each round they call `begin_round`, then `step` after each optimizer step, then
+`end_round` before the validation, and `pool_metrics` after it. In a test silo they call `begin_test`, `pool_metrics`
+and `next_test` for each model.
 """
 
 from __future__ import annotations
@@ -37,7 +41,7 @@ class TrainerRun(ScriptRun):
     """The `ScriptRun` of `umbel.script.attach`, whose arguments it holds.
 
     Attributes:
-        tests: The silo has the role Evaluate.
+        is_test_silo: The silo has the role Evaluate.
         resumed: The trainer's checkpoint from before a restart, until its round begins.
         has_exchanged: A round has ended since the script was started.
         is_capped: The job has ended, and the trainer makes one more step only because it cannot be stopped earlier.
@@ -49,21 +53,20 @@ class TrainerRun(ScriptRun):
         self,
         silo: SiloLink,
         *,
-        tests: bool,
+        is_test_silo: bool,
         examples: int | None,
         held_out: int | None,
         steps: int | None,
         keep: Sequence[Any],
     ) -> None:
         super().__init__(silo)
-        self.tests = tests
+        self.is_test_silo = is_test_silo
         self.round_steps = steps
         self.resumed: Path | None = None
-        self._counts = {"examples": examples, "held_out": held_out}
+        self._declared_counts = {"examples": examples, "held_out": held_out}
         self._keep = list(keep)
-        # The steps of this round, and of the one before a restart.
-        self._allowed = math.inf
-        self._repeated_steps = math.inf
+        self._step_limit = math.inf  # the step after which the open round pauses or is cut short
+        self._repeated_steps = math.inf  # where a deadline had cut short the round that a restart repeats
         self.has_exchanged = False
         self.is_capped = False
         self._repeats_round = bool(silo.resumed and not silo.resumed.at_top)
@@ -74,7 +77,7 @@ class TrainerRun(ScriptRun):
             self.resumed = self._folder / TRAINER
 
     @property
-    def training(self) -> bool:
+    def has_open_round(self) -> bool:
         return bool(self._round)
 
     @property
@@ -95,11 +98,12 @@ class TrainerRun(ScriptRun):
                     "has called it, which has to come before `attach`"
                 )
             self.end_round()
-        if self.tests or self._closed_before_restart:
+        if self.is_test_silo or self._closed_before_restart:
             self._model.load()
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
+            # The trainer may have loaded its best or averaged weights at its end.
             if self._silo.task.plain_mean:
-                self._close({})
+                self._run_closing_round({})
             else:
                 self._silo.remark("unsent", NO_CLOSING)
 
@@ -122,20 +126,23 @@ class TrainerRun(ScriptRun):
                 f"or the resource umbel.dev/tasks, and at the server always 1); {remedy}"
             )
 
-    def count(self, which: str, data: Any) -> int:
-        """Returns what `attach` was given as ``which``, or else the number of examples in a dataset or a DataLoader."""
-        given = self._counts[which]
-        if given:
-            return given
+    def count_examples(self, which: str, data: Any) -> int:
+        """Returns the argument of `attach` that ``which`` names, "examples" or "held_out". If the script has left it
+        out, returns the whole silo's number of examples in a dataset or a DataLoader, or raises ScriptError."""
+        declared = self._declared_counts[which]
+        if declared:
+            return declared
         torch = sys.modules.get("torch")
         with contextlib.suppress(TypeError, NotImplementedError):  # it has no length
             if not (torch and isinstance(data, torch.utils.data.DataLoader)):
                 return len(data)
             is_batched = data.batch_size is not None  # otherwise its own sampler or dataset makes the batches
-            if is_batched and self._silo.ranks > 1:  # any other loader may have the rank's part, or the whole
+            if is_batched and self._silo.ranks > 1:
+                # With any other sampler, it is unknown whether the dataset is the rank's part or the whole.
                 if isinstance(data.sampler, torch.utils.data.DistributedSampler):
                     return min(len(data.dataset), len(data.sampler.dataset))
             elif is_batched:
+                # A sampler may draw a subset, or more rows than there are.
                 is_stream = isinstance(data.dataset, torch.utils.data.IterableDataset)
                 return len(data.dataset) if is_stream else min(len(data.dataset), len(data.sampler))
         kind = "training" if which == "examples" else "held-out"
@@ -147,7 +154,7 @@ class TrainerRun(ScriptRun):
         weights.check_optimizers(self._keep)
         self._start(weights, examples, has_trainer=True)
         for key in monitored:
-            if not self._job_name(key):
+            if not self._find_job_metric(key):
                 raise ScriptError(
                     f"the trainer decides by {key}, which is each silo's own, so they would decide differently; "
                     "monitor val_loss, or val_NAME for a NAME in spec.metrics (eval_NAME with Hugging Face)"
@@ -161,6 +168,7 @@ class TrainerRun(ScriptRun):
         """
         if self._round and self._round.watched:
             self._model.load()
+        # A round that was being repeated after a restart has to be repeated again, from the same checkpoint.
         if self._round and self._round.work is Work.DISCARDED and not self.is_capped:
             self.resumed = self._folder / TRAINER
         self._round = None
@@ -177,23 +185,26 @@ class TrainerRun(ScriptRun):
             self._kept.restore(self._folder, self._silo)
             self._notice("resumed")
             if self._repeats_round:
+                # The round is committed. The same steps bring optimizer and schedulers to where they were.
                 self._round = ScriptRound(Work.DISCARDED, planned=planned)
-                self._allowed = self._repeated_steps
+                self._step_limit = self._repeated_steps
                 return
         self._round = self._begin_round()
         if self._round is None:  # the job has ended, but no trainer can be stopped before it has made a step
             self.is_capped = True
             self._round = ScriptRound(Work.DISCARDED, planned=planned)
-            self._allowed = 1
+            self._step_limit = 1
             return
         self._round.planned = planned
-        self._allowed = self._allowed_steps(self._round)
+        self._step_limit = self._allowed_steps(self._round)
         if not is_resuming:  # otherwise the checkpoint is this round's already
             self._save_top(save)
 
     def _save_top(self, save: Callable[[Path], object]) -> None:
         self._folder = self._silo.gather(new_folder(self._silo.checkpoints))[0]  # all ranks write into one
-        self._kept.saver(LoopPosition(0, 0), self._silo, self._folder)()
+        # The position is not used, since the trainer's own checkpoint has it.
+        save_kept = self._kept.saver(LoopPosition(0, 0), self._silo, self._folder)
+        save_kept()
         with writing(self._folder):
             save(self._folder / TRAINER)
         self._silo.gather(None)  # the folder is complete once every rank is here
@@ -205,16 +216,16 @@ class TrainerRun(ScriptRun):
         if current is None:
             return False
         current.done += 1
-        if current.done == current.planned:
+        if current.done == current.planned:  # the round ends here anyway
             return False
         match current.work:
-            case Work.SKIPPED:  # the trainer has been told
+            case Work.SKIPPED:  # an earlier call has already returned True
                 return False
-            case Work.DISCARDED if current.done >= self._allowed:
+            case Work.DISCARDED if current.done >= self._step_limit:
                 current.work = Work.SKIPPED
-            case Work.COUNTS if current.done >= self._allowed or self._silo.is_stopped():
+            case Work.COUNTS if current.done >= self._step_limit or self._silo.is_stopped():
                 self._pause(current)
-                self._allowed = self._allowed_steps(current)
+                self._step_limit = self._allowed_steps(current)
         return current.work is Work.SKIPPED
 
     def end_round(self) -> None:
@@ -230,8 +241,8 @@ class TrainerRun(ScriptRun):
         if self._stage is Stage.CLOSED:
             if self._silo.task.kind != "finish" and self._model.has_changed():
                 raise ScriptError(CLOSED)
-        elif not self.tests:
-            self._close(self._declared("exchange", metrics))
+        elif not self.is_test_silo:
+            self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
 
     # ---- its validation
@@ -253,6 +264,7 @@ class TrainerRun(ScriptRun):
         return self._silo.task.kind == "evaluate"
 
     def begin_test(self) -> None:
+        """Loads the task's model, for a validation without a training before it."""
         self._epoch = Epoch.EXCHANGED
         self._model.load()
 
@@ -261,16 +273,17 @@ class TrainerRun(ScriptRun):
         if self._epoch is Epoch.EXCHANGED and self._model.has_changed():
             self._withhold("other weights")
 
-    def mean_of_ranks(self, logged: Mapping[str, Any]) -> dict[str, float]:
+    def average_over_ranks(self, logged: Mapping[str, Any]) -> dict[str, float]:
         """Returns the job's metrics for the whole silo, if each rank has validated an equal part of its examples."""
-        by_rank = self._silo.gather({key: float(value) for key, value in logged.items() if self._job_name(key)})
+        local_values = {key: float(value) for key, value in logged.items() if self._find_job_metric(key)}
+        by_rank = self._silo.gather(local_values)
         if any(values.keys() != by_rank[0].keys() for values in by_rank):
             raise ScriptError("the ranks log different metrics; log those of the job at every rank")
         return {key: sum(values[key] for values in by_rank) / len(by_rank) for key in by_rank[0]}
 
-    def pooled(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
+    def pool_metrics(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
         """Reports those of a trainer's metrics that the job has. Returns their pooled values, by the same keys."""
-        names = {key: name for key in logged if (name := self._job_name(key))}
+        names = {key: name for key in logged if (name := self._find_job_metric(key))}
         if not names:
             if self._epoch is not Epoch.REPORTED:
                 self._silo.remark("no metrics", NO_METRICS)
@@ -282,21 +295,23 @@ class TrainerRun(ScriptRun):
         """Only the first validation after an exchange is sent. A trainer has others, such as a sanity check."""
         if self._epoch is Epoch.EXCHANGED and self._stage in (Stage.IN_LOOP, Stage.CLOSED):
             return super().report(examples, metrics)
-        return self._published(metrics)
+        return self._get_published(metrics)
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
-        if not self.tests:
+        if not self.is_test_silo:
             super()._answer_evaluations(answer)
         elif self._silo.task.kind == "evaluate":  # the next one is that of another model
             self._silo.answer(answer)
 
-    def _job_name(self, key: str) -> str:
+    def _find_job_metric(self, key: str) -> str:
+        """Returns the job's name for a logged metric, such as "loss" for "val_loss"; empty if it has none."""
         name = next((key.removeprefix(prefix) for prefix in PREFIXES if key.startswith(prefix)), "")
         return name if name in self._silo.task.metrics else ""
 
     def remark(self, about: str, text: str) -> None:
         self._silo.remark(about, text)
 
-    def _checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
+    def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
+        # The folder was written at the top of the round, so nothing is left to save.
         steps = current.done if paused else None
         return Checkpoint(self._folder, steps, self._stage is Stage.CLOSED), lambda: None

@@ -33,37 +33,38 @@ def run_training(
     package: str,
     train: Callable[..., Any],
     resume_from_checkpoint: Any = None,
-    *given: Any,
-    **named: Any,
+    *args: Any,
+    **kwargs: Any,
 ) -> Any:
     if trainer.is_fsdp_enabled or trainer.is_deepspeed_enabled:
         raise ScriptError("the Trainer uses FSDP or DeepSpeed, but `attach` only DDP; use `federate` with `parallel`")
     run.check_ranks(trainer.args.world_size, "leave torchrun's variables as they are")
     if isinstance(trainer.eval_dataset, dict):
         raise ScriptError("eval_dataset is a dict, but a silo reports one validation; give the Trainer one dataset")
-    if run.tests:
-        return _test(run, trainer)
+    if run.is_test_silo:
+        return _evaluate_each_model(run, trainer)
     if run.resumed:
-        resume_from_checkpoint = str(next(run.resumed.iterdir()))
+        resume_from_checkpoint = str(next(run.resumed.iterdir()))  # the only entry, checkpoint-STEP
         trainer.args.restore_callback_states_from_checkpoint = True
     first = TransformersRounds(run, trainer)
     trainer.callback_handler.callbacks.insert(0, first)
     last = TransformersExchange(run, first)
     trainer.add_callback(last)
     try:
-        return train(resume_from_checkpoint, *given, **named)
+        return train(resume_from_checkpoint, *args, **kwargs)
     finally:
         trainer.remove_callback(first)
         trainer.remove_callback(last)
 
 
-def _test(run: TrainerRun, trainer: Any) -> Any:
+def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
+    """Takes the place of `train` in a test silo."""
     weights = TorchWeights(trainer.model)
-    held_out = run.count("held_out", trainer.eval_dataset)
+    held_out = run.count_examples("held_out", trainer.eval_dataset)
     run.start(weights, held_out)
     while True:
         run.begin_test()
-        run.pooled(held_out, trainer.evaluate())
+        run.pool_metrics(held_out, trainer.evaluate())
         if not run.next_test():
             return TrainOutput(0, math.nan, {})
 
@@ -79,17 +80,17 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         self._run = run
         self._trainer = trainer
         self.last_step = 0
-        self._steps = 0
+        self._round_steps = 0  # 0 if each epoch is a round
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         run = self._run
         trainer = self._trainer
-        self._steps = run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
+        self._round_steps = run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
         if args.eval_strategy != "no":
-            if self._steps and (args.eval_strategy != "steps" or state.eval_steps % self._steps):
-                remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._steps}"
+            if self._round_steps and (args.eval_strategy != "steps" or state.eval_steps % self._round_steps):
+                remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._round_steps}"
                 raise ScriptError(f"the Trainer would evaluate the silo's own model within a round; {remedy}")
-            run.count("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
+            run.count_examples("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
         run.closes_by = "load_best_model_at_end" if args.load_best_model_at_end else ""
         best = args.metric_for_best_model
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
@@ -101,12 +102,14 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             return
         weights = TorchWeights(trainer.model)
         weights.check_optimizers([trainer.optimizer])
-        run.start(weights, run.count("examples", trainer.train_dataset), monitored)
+        run.start(weights, run.count_examples("examples", trainer.train_dataset), monitored)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
-        if self._run.training:
+        """Begins a round unless one is open. It also runs before each step, since a round may begin inside an epoch."""
+        if self._run.has_open_round:
             return
-        steps = self._steps or math.ceil((length_of(train_dataloader) or 0) / args.gradient_accumulation_steps)
+        steps = self._round_steps or math.ceil((length_of(train_dataloader) or 0) / args.gradient_accumulation_steps)
+        # The round ends at the next multiple of its length. For an epoch of a stream that is unknown, and 0.
         end = state.global_step + steps - state.global_step % steps if steps else state.max_steps
         self.last_step = min(end, state.max_steps)
         if args.eval_strategy != "no" and self._run.begin_initial_validation():
@@ -118,8 +121,10 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
     def on_step_end(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
         if not self._run.step():
             return
-        control.should_epoch_stop = not self._steps
-        if self._steps or length_of(train_dataloader):  # the trainer evaluates, saves and resumes by its step
+        control.should_epoch_stop = not self._round_steps
+        # The round was committed at its deadline. The trainer evaluates, saves and resumes by global_step, so jump to
+        # the round's last step, where the other silos are. The scheduler follows, unless it steps by a metric.
+        if self._round_steps or length_of(train_dataloader):
             scheduler = self._trainer.lr_scheduler
             if "metrics" not in inspect.signature(scheduler.step).parameters:
                 for _step in range(state.global_step, self.last_step):
@@ -127,23 +132,25 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             state.global_step = self.last_step
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        if not self._steps:
+        if not self._round_steps:
             self._run.end_round()
             control.should_training_stop |= self._run.is_over
 
     def on_evaluate(self, args: Any, state: Any, control: Any, metrics: Any, **_: Any) -> None:
         if self.last_step:  # otherwise it is that of eval_on_start
-            metrics.update(self._run.pooled(self._run.count("held_out", self._trainer.eval_dataset), metrics))
+            held_out = self._run.count_examples("held_out", self._trainer.eval_dataset)
+            metrics.update(self._run.pool_metrics(held_out, metrics))
 
     def _save(self, path: Path) -> None:
         trainer = self._trainer
-        own = self._trainer.args
-        trainer.args = copy.copy(own)
+        # Temporary arguments make the trainer write a full checkpoint into our folder, and upload nothing.
+        original_args = trainer.args
+        trainer.args = copy.copy(original_args)
         vars(trainer.args).update(output_dir=str(path), save_strategy="no", save_only_model=False, push_to_hub=False)
         try:
             trainer._save_checkpoint(trainer.model_wrapped, None)
         finally:
-            trainer.args = own
+            trainer.args = original_args
 
 
 class TransformersExchange(TrainerCallback):  # type: ignore[misc]
