@@ -9,7 +9,7 @@ import umbel
 from umbel.aggregation.member_dp import NoisedReleaser
 from umbel.aggregation.release import Floors
 from umbel.core import example_dp
-from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.common.by_example.counting import evaluate_per_example
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import NoiseTerms
 
@@ -31,7 +31,7 @@ app = umbel.sklearn.federate(SGDRegressor, None, evaluate, lambda: ((x, y), (x, 
 
 
 def counted(values, metric=np.mean):
-    return by_example(lambda rows: {"error": metric(rows) if len(rows) else np.nan}, values, RANGES)
+    return evaluate_per_example(lambda rows: {"error": metric(rows) if len(rows) else np.nan}, values, RANGES)
 
 
 @pytest.mark.parametrize("metric", [np.mean, umbel.metrics.mean])
@@ -77,11 +77,11 @@ def shuffled_data_of_its_own():
 )
 def test_what_is_no_mean_of_the_given_examples_is_refused(metric, fault):
     with pytest.raises(umbel.Unsupported, match=f"the error {fault}"):
-        by_example(lambda rows: {"error": metric(rows)}, VALUES[:9], RANGES)
+        evaluate_per_example(lambda rows: {"error": metric(rows)}, VALUES[:9], RANGES)
 
 
 def test_a_smoothed_dice_of_zero_is_a_mean():
-    found = by_example(lambda rows: {"dice": 1e-6 / (len(rows) + 1e-6)}, VALUES[:9], {"dice": (0, 1)})
+    found = evaluate_per_example(lambda rows: {"dice": 1e-6 / (len(rows) + 1e-6)}, VALUES[:9], {"dice": (0, 1)})
     assert found["dice"].shares == pytest.approx([0, 1], abs=1e-6)
 
 

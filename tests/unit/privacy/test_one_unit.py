@@ -11,7 +11,7 @@ from torch import nn
 from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset, random_split
 
 import umbel
-from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.common.by_example.counting import evaluate_per_example
 from umbel.frameworks.torch.dp_sgd.units import group_rows_by_unit
 
 from .scripts import DATA, Silo, mean, script
@@ -114,14 +114,16 @@ def test_which_counts_are_sent_does_not_show_whether_there_is_a_positive(positiv
         labels = torch.cat([y for _, y in batches])
         return {"recall": umbel.metrics.recall(labels, labels)} if labels.any() else {}
 
-    found = by_example(evaluate, loader(SCORES, torch.arange(6) < positives), {"recall": (0, 1)})
+    found = evaluate_per_example(evaluate, loader(SCORES, torch.arange(6) < positives), {"recall": (0, 1)})
     assert found["recall"].shares.tolist() == [positives / 6, 0]
     assert [it.about for it in found.remarks] == ["recall not counted"] * (1 - positives)
 
 
 def test_the_number_of_rows_stays_in_the_silo_without_a_metric_too():
     assert (
-        by_example(lambda _: {"loss": 1}, loader(SCORES, LABELS), {"accuracy": (0, 1)}, lambda _: "aaaaab").examples
+        evaluate_per_example(
+            lambda _: {"loss": 1}, loader(SCORES, LABELS), {"accuracy": (0, 1)}, lambda _: "aaaaab"
+        ).examples
         == 2
     )
 
@@ -131,12 +133,12 @@ def test_counts_of_other_examples_are_refused(name):
     held_out, seen = loader(SCORES, LABELS), []
     for read in (lambda _: held_out, lambda batches: seen.extend(batches) or seen):
         with pytest.raises(umbel.Unsupported, match=f"{name} does not come from that example alone"):
-            by_example(lambda batches, read=read: scoring(None, read(batches)), held_out, {name: (0, 1)})
+            evaluate_per_example(lambda batches, read=read: scoring(None, read(batches)), held_out, {name: (0, 1)})
 
 
 def test_an_auc_that_its_bins_spoil_gets_a_notice():
     for scores, notices in ((SCORES, []), (SCORES / 1000, ["auc is 1 on all held-out data, but 0.5"])):
-        found = by_example(lambda batches: scoring(None, batches), loader(scores, LABELS), {"auc": (0, 1)})
+        found = evaluate_per_example(lambda batches: scoring(None, batches), loader(scores, LABELS), {"auc": (0, 1)})
         assert [it.text[:38] for it in found.remarks] == notices
 
 
@@ -158,7 +160,7 @@ def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held):
 @pytest.mark.parametrize("form", [list, np.array, torch.tensor])
 def test_a_held_out_row_counts_once_although_a_batch_sampler_repeats_it(form):
     held_out = DataLoader(TensorDataset(SCORES, LABELS), batch_sampler=[form([0, 5]), form([1, 5]), form([2, 5])])
-    found = by_example(lambda batches: scoring(None, batches), held_out, {"recall": (0, 1)})
+    found = evaluate_per_example(lambda batches: scoring(None, batches), held_out, {"recall": (0, 1)})
     assert (found.examples, found["recall"].shares.tolist()) == (4, [3 / 4, 0])  # the recall of class 0
 
 

@@ -12,9 +12,9 @@ from typing import Any, Self
 
 from umbel.errors import described
 from umbel.frameworks.common.arguments import with_context
-from umbel.frameworks.common.by_example.counting import CountedMetrics, by_example
+from umbel.frameworks.common.by_example.counting import CountedMetrics, evaluate_per_example
 from umbel.frameworks.common.examples import ITERATOR, Count, Examples, ExamplesOf, Loader
-from umbel.frameworks.common.returned import by_name
+from umbel.frameworks.common.returned import metrics_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches, epochs_of
@@ -48,18 +48,21 @@ REMEDIES = {  # by a part of the exception's text
 }
 
 
-def epochs(ctx: Context) -> float:
-    given = ctx.config.get("epochs", 1)
+def read_epochs(ctx: Context) -> float:
+    epochs = ctx.config.get("epochs", 1)
     try:
-        return float(given)
+        return float(epochs)
     except (TypeError, ValueError):
-        raise ValueError(f"spec.app.config.epochs is {given!r}; it must be a number, 0 or more") from None
+        raise ValueError(f"spec.app.config.epochs is {epochs!r}; it must be a number, 0 or more") from None
 
 
 @contextlib.contextmanager
 def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) -> Iterator[None]:
-    """Keeps the work of a function that cannot cope with the end of its batches: it asks for more for ever, calls
-    `next`, or divides by their number. ``in_place``: whether the work is in the model that the function got."""
+    """Suppresses the exception of a `train` whose batches have ended at the deadline, so that its partial work is sent.
+
+    Such a function may ask for more batches for ever (TimeUp), call `next`, or divide by their number. ``in_place``
+    tells whether it has trained the model that it got, since an interrupted call returns no other.
+    """
     progress = ctx._progress
     progress.interruptible = True
     try:
@@ -67,7 +70,7 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
     except (TimeUp, StopIteration, ZeroDivisionError):
         if not (progress.cut and progress.done and in_place()):
             raise
-        progress.doubtful = True
+        progress.doubtful = True  # so the update is not scaled up to the planned steps
 
 
 def refuse_proximal(ctx: Context) -> None:
@@ -105,12 +108,12 @@ class Adapter(Client):
         self._evaluate: Evaluate = with_context(evaluate, "evaluate")
         self._examples = Examples(examples)
         self._examples.has_steps = steps is not None
-        self._shown: Context | None = None
+        self._user_context: Context | None = None
         self._state: dict[str, Any] = {}  # during a training: the adapter's part of the silo's committed state
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy of the client is for another silo, and gets a context of its own."""
-        return {**vars(self), "_shown": None}
+        return {**vars(self), "_user_context": None}
 
     def declare(self, num_examples: Count, stops_early: bool | None) -> Self:
         """Takes the arguments of `federate` that replace an inference. Raises TypeError."""
@@ -143,8 +146,8 @@ class Adapter(Client):
     def planned(self, ctx: Context) -> str:
         """Describes the length of this silo's training in a round."""
         ctx = self._same_context(ctx)
-        count, steps = self._length(ctx)
-        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), count, steps, 1)]
+        epochs, steps = self._round_length(ctx)
+        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), epochs, steps, 1)]
         if None in lengths:
             return "no planned steps, since the loader has no length; declare federate(…, steps=…)"
         source = "config.epochs × the loader's length" if steps is None else "declared by steps"
@@ -154,8 +157,8 @@ class Adapter(Client):
         """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
 
     def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
-        """Returns the tensors that the framework finds in a checkpoint under other names, and whether it expects all
-        that are there; or None if it does not read checkpoints. It follows `initial`. Raises Unsupported."""
+        """Returns the checkpoint's tensors that the framework has renamed, and whether it has no unexpected ones; or
+        None if the framework reads no checkpoints. It is called after `initial`. Raises Unsupported."""
         return None
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
@@ -163,7 +166,7 @@ class Adapter(Client):
         data yet. ``zeros``: if the job starts from a file, the names of its tensors that hold only zeros."""
 
     def share_with(self, another: Self) -> None:
-        """Give a copy for another virtual client what is costly to make and the same for all of them."""
+        """Gives a copy for another virtual client what is costly to make and the same for all of them."""
 
     def num_examples(self, ctx: Context) -> int:
         ctx = self._same_context(ctx)
@@ -174,11 +177,12 @@ class Adapter(Client):
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)
         ctx._progress.stops_early = self._stops_early
-        with remedies_added(), adapter_state(ctx) as self._state:
+        with add_remedies(), adapter_state(ctx) as self._state:
             update = self._fit(parameters, ctx)
         self._state = {}
         ctx._progress.close()
         ctx._progress.remarks += tuple(self._examples.remarks())
+        # FedNova divides by the number of local steps, which a single call such as `model.fit(x, y)` hides.
         if is_normalized(ctx) and self._counts_only_calls(ctx):
             ctx._progress.remarks += (UNSEEN_STEPS,)
         if ctx._progress.miscounted and update.metrics:
@@ -189,7 +193,10 @@ class Adapter(Client):
     def _counts_only_calls(self, ctx: Context) -> bool:
         """Whether a finished training has no more known steps than calls of `train`."""
         progress = ctx._progress
-        return not (progress.recounted or progress.reported or progress.cut) and progress.done <= self._length(ctx)[0]
+        if progress.recounted or progress.reported or progress.cut:
+            return False
+        epochs, _ = self._round_length(ctx)
+        return progress.done <= epochs
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         ctx = self._same_context(ctx)
@@ -197,15 +204,15 @@ class Adapter(Client):
         count = self._held_out_count(test)
         if not count:
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
-        with remedies_added():
-            measured = by_name(self._measure_held_out(parameters, test, ctx))
-        return Evaluation(measured.examples if isinstance(measured, CountedMetrics) else count, measured)
+        with add_remedies():
+            metrics = metrics_by_name(self._measure_held_out(parameters, test, ctx))
+        return Evaluation(metrics.examples if isinstance(metrics, CountedMetrics) else count, metrics)
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         """Under differential privacy, one example must have a bounded effect on the metrics."""
         if ctx._dp_sgd is None:
             return self._measure(parameters, batches, ctx)
-        return by_example(partial(self._measure, parameters, ctx=ctx), batches, ctx._dp_sgd.metrics)
+        return evaluate_per_example(partial(self._measure, parameters, ctx=ctx), batches, ctx._dp_sgd.metrics)
 
     def _held_out_count(self, batches: Loader) -> int:
         return self._examples.count(batches)
@@ -215,34 +222,34 @@ class Adapter(Client):
         batches = self._examples.train(ctx)
         if is_iterator(batches):
             raise Unsupported("the strategy asks for the training loss, which endless batches do not have; use a list")
-        measured = by_name(self._measure(parameters, ctx._seeded(batches), ctx))
-        measured = with_declared_names(measured, ["loss"], "evaluate")
-        if "loss" not in measured:
+        metrics = metrics_by_name(self._measure(parameters, ctx._seeded(batches), ctx))
+        metrics = with_declared_names(metrics, ["loss"], "evaluate")
+        if "loss" not in metrics:
             raise Unsupported("the strategy asks for the training loss: let `evaluate` return a metric named loss")
-        return float(measured["loss"])
+        return float(metrics["loss"])
 
     def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
         """Yields the batches for each call of `train` in this round."""
         return self._epochs_of(self._examples.train(ctx), ctx)
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
-        count, steps = self._length(ctx)
+        epochs, steps = self._round_length(ctx)
         if not is_iterator(loader):
-            return ctx.epochs(loader, count, steps=steps)
+            return ctx.epochs(loader, epochs, steps=steps)
         if steps is None:
             raise TypeError(ITERATOR)
-        return epochs_of(passes_of(ctx._seeded(loader), count, steps, ctx.round), ctx._progress, endless=True)
+        return epochs_of(passes_of(ctx._seeded(loader), epochs, steps, ctx.round), ctx._progress, endless=True)
 
-    def _length(self, ctx: Context) -> tuple[float, int | None]:
+    def _round_length(self, ctx: Context) -> tuple[float, int | None]:
         """Returns the epochs of a round, and the steps that replace them if there are any."""
         steps = self._steps(ctx) if callable(self._steps) else self._steps
-        return epochs(ctx) if steps is None else 1, steps
+        return (read_epochs(ctx), None) if steps is None else (1, steps)
 
     def _same_context(self, ctx: Context) -> Context:
         """Returns the one context object that the user's functions see, updated to ``ctx``. So a context that they keep
         stays valid."""
-        self._shown = ctx if self._shown is None else self._shown.turn_to(ctx)
-        return self._shown
+        self._user_context = ctx if self._user_context is None else self._user_context.turn_to(ctx)
+        return self._user_context
 
     @abstractmethod
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -254,11 +261,11 @@ class Adapter(Client):
 
 
 @contextlib.contextmanager
-def remedies_added() -> Iterator[None]:
+def add_remedies() -> Iterator[None]:
     """Adds a note to an exception that leaves this context, if a remedy is known."""
     try:
         yield
     except Exception as error:
-        for remedy in {remedy for part, remedy in REMEDIES.items() if part in described(error)}:
+        for remedy in {remedy for fragment, remedy in REMEDIES.items() if fragment in described(error)}:
             error.add_note(remedy)
         raise

@@ -53,16 +53,17 @@ class Examples:
         self._examples = examples
         self._takes_context = takes_positional(examples)
         self._loaded: tuple[Loader, Loader] | None = None
-        self._counted: dict[int, int] = {}  # only for streams, by id; they are read once to be counted
+        self._stream_counts: dict[int, int] = {}  # by id; a stream is read once to be counted
 
     def train(self, ctx: Context) -> Loader:
-        return self._both(ctx)[0]
+        return self._load_once(ctx)[0]
 
     def test(self, ctx: Context) -> Loader:
-        return self._both(ctx)[1]
+        return self._load_once(ctx)[1]
 
     def as_returned(self, ctx: Context) -> Any:
-        self._both(ctx)
+        """Returns the result of ``examples(ctx)`` itself, such as a data module, for a trainer."""
+        self._load_once(ctx)
         return self._returned
 
     def count(self, batches: Loader) -> int:
@@ -87,11 +88,14 @@ class Examples:
                     yield Remark(f"repeated {name}", REPEATED % name)
 
     def _inferred_count(self, batches: Loader) -> int:
+        """Counts from lengths and shapes where there are any, and reads the data only as a last resort."""
+        # A rank's loader has only its share, but the silo's weight is the whole dataset.
         is_training = self._loaded is not None and batches is self._loaded[0]
         if self._ranks > 1 and is_training:
-            sampler = sampler_of_ranks(batches, self._ranks)
+            sampler = find_distributed_sampler(batches, self._ranks)
             if sampler is not None:
                 return len(sampler.dataset)
+        # All examples at once, as (inputs, targets); or several loaders, of which the first counts.
         if isinstance(batches, tuple | Mapping) and is_whole(batches):
             parts = list(batches.values() if isinstance(batches, Mapping) else batches)
             return self.count(parts[0]) if _is_loader(parts[0]) else size_of(batches)
@@ -102,17 +106,17 @@ class Examples:
             return known
         if length_of(batches) is not None:
             return sum(size_of(batch) for batch in batches)
-        if id(batches) not in self._counted:
+        if id(batches) not in self._stream_counts:
             log.info("the dataset has no length, so it is read once to count the examples")
-            self._counted[id(batches)] = _read_through(batches)
-        return self._counted[id(batches)]
+            self._stream_counts[id(batches)] = _count_stream(batches)
+        return self._stream_counts[id(batches)]
 
-    def _both(self, ctx: Context) -> tuple[Loader, Loader]:
+    def _load_once(self, ctx: Context) -> tuple[Loader, Loader]:
         if self._loaded is None:
             returned = self._examples(ctx) if self._takes_context else self._examples()
-            train, test = (
-                _as_whole(as_declared(part, ctx.data)) for part in _pair(self._splits(returned, ctx), ctx.role)
-            )
+            train, test = _unpack_splits(self._splits(returned, ctx), ctx.role)
+            train = _mark_if_unbatched(as_declared(train, ctx.data))
+            test = _mark_if_unbatched(as_declared(test, ctx.data))
             if length_of(train) == 0 and ctx.role == "Train":
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if (_is_iterator(train) and not (self.has_steps and self.declared_count)) or _is_iterator(test):
@@ -126,20 +130,21 @@ class Examples:
         return splits_of(returned, self._applies_hooks, trains=ctx.role == "Train")
 
 
-def sampler_of_ranks(loader: Loader, ranks: int) -> Any:
+def find_distributed_sampler(loader: Loader, ranks: int) -> Any:
     """Returns the DistributedSampler that splits a loader's dataset among so many ranks, or None."""
     torch = sys.modules.get("torch")
     sampler: Any = getattr(getattr(loader, "batch_sampler", None), "sampler", None)
-    splits = torch is not None and isinstance(sampler, torch.utils.data.DistributedSampler)
-    return sampler if splits and sampler.num_replicas == ranks else None
+    is_distributed = torch is not None and isinstance(sampler, torch.utils.data.DistributedSampler)
+    return sampler if is_distributed and sampler.num_replicas == ranks else None
 
 
-def _pair(returned: Any, role: str = "Train") -> tuple[Loader, Loader]:
+def _unpack_splits(returned: Any, role: str = "Train") -> tuple[Loader, Loader]:
     """Returns both loaders. A silo without held-out examples may give None for them, and so may a test silo for its
     training examples."""
     parts = list(returned) if isinstance(returned, tuple | list | Iterator) else [returned]
     if role == "Evaluate" and len(parts) == 2 and parts[0] is None:
         return NO_BATCHES, NO_BATCHES if parts[1] is None else parts[1]
+    # A common mistake is to return (inputs, targets), which would pass for two splits.
     if len(parts) != 2 or parts[0] is None or _are_columns(parts):
         kinds = ", ".join(type(part).__name__ for part in parts)
         raise TypeError(f"`examples` returned ({kinds}); return two: (training batches, held-out batches or None)")
@@ -154,7 +159,7 @@ def _is_iterator(loader: Loader) -> bool:
         raise TypeError(f"`examples` returned a {kind}, which has no batches; return a loader or a list") from None
 
 
-def _read_through(batches: Loader) -> int:
+def _count_stream(batches: Loader) -> int:
     """Counts the examples of a stream. Raises TypeError if it seems to have no end."""
     counted = 0
     ends_at = time.monotonic() + STREAM_SECONDS
@@ -211,36 +216,38 @@ def _is_loader(part: Any) -> bool:
     return hasattr(part, "dataset") and hasattr(part, "batch_size")
 
 
-def _as_whole(loader: Loader) -> Loader:
-    """Marks what is no loader but all examples at once: (inputs, targets), or several loaders."""
+def _mark_if_unbatched(loader: Loader) -> Loader:
+    """Wraps (inputs, targets), or several loaders, so that their items are not taken for batches."""
     parts = loader if isinstance(loader, tuple | list) else ()
     return WholeDataset(parts) if parts and (all(map(_is_loader, parts)) or _are_columns(parts)) else loader
 
 
 def _are_columns(parts: Sequence[Any]) -> bool:
-    """Whether these are columns, such as inputs and targets, and no batches.
+    """Whether these are columns, such as inputs and targets, rather than batches.
 
-    They have the same length, and differ in their type or shape. In a list, which may hold batches of texts of
-    different lengths, they differ in their type or number of dimensions. Two equal columns in a tuple are a pair too,
-    unless they are tensors: `torch.split` returns batches in a tuple.
+    Columns have the same length, and differ in type or shape: arrays of (100, 8) and (100,) are columns. In a list they
+    have to differ in type or number of dimensions, since (32, 17) and (32, 20) may be batches of padded texts. A tuple
+    of two like arrays is a pair of columns too, unless they are tensors: `torch.split` returns batches in a tuple.
     """
     lengths = {_column_length(part) for part in parts}
     if len(lengths) != 1 or None in lengths:
         return False
-    shapes = [getattr(part, "shape", (0,)) for part in parts]
-    kinds = {
-        (type(part), len(shape) if isinstance(parts, list) else tuple(shape))
-        for part, shape in zip(parts, shapes, strict=True)
-    }
-    pair = isinstance(parts, tuple) and len(parts) == 2
-    return len(kinds) > 1 or (pair and (parts[0] is parts[1] or not hasattr(parts[0], "requires_grad")))
+    signatures = set()
+    for part in parts:
+        shape = getattr(part, "shape", (0,))
+        signatures.add((type(part), len(shape) if isinstance(parts, list) else tuple(shape)))
+    if len(signatures) > 1:
+        return True
+    is_pair = isinstance(parts, tuple) and len(parts) == 2
+    # An autoencoder has the same tensor twice.
+    return is_pair and (parts[0] is parts[1] or not hasattr(parts[0], "requires_grad"))
 
 
 def _column_length(part: Any) -> int | None:
-    """Returns the length of an array or of a list of single values; None for everything else."""
+    """Returns the length of an array or of a list of scalars; None for everything else."""
     if getattr(part, "shape", None):
         return int(part.shape[0])
-    return len(part) if isinstance(part, list) and part and _is_single(part[0]) else None
+    return len(part) if isinstance(part, list) and part and _is_scalar(part[0]) else None
 
 
 def _known_length(batches: Loader) -> int | None:
@@ -251,17 +258,19 @@ def _known_length(batches: Loader) -> int | None:
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(batches, torch.utils.data.Dataset):
         return length_of(batches)
-    if getattr(batches, "batch_sampler", batches) is None:  # each item of the dataset may be a batch
+    # In a DataLoader with batch_size=None, each item of the dataset may be a batch.
+    if getattr(batches, "batch_sampler", batches) is None:
         return None
-    sampler: Any = getattr(batches, "sampler", None)  # the length of these two is their number of draws
+    # The length of these two samplers is their number of draws, which need not be that of the examples.
+    sampler: Any = getattr(batches, "sampler", None)
     if torch is not None and isinstance(sampler, torch.utils.data.WeightedRandomSampler):
         return int(sampler.weights.count_nonzero())
     if torch is not None and isinstance(sampler, torch.utils.data.RandomSampler):
         return len(sampler.data_source)
     for name in ("sampler", "dataset"):
-        held = getattr(batches, name, None)
-        if held is not None:
-            length = length_of(held)
+        source = getattr(batches, name, None)
+        if source is not None:
+            length = length_of(source)
             if length is not None:
                 return length
     return None
@@ -270,44 +279,44 @@ def _known_length(batches: Loader) -> int | None:
 def size_of(batch: Any) -> int:
     """Returns the number of examples in a batch: (inputs, targets, …), a mapping of arrays, or one array of inputs.
 
-    A dataset instead of a loader gives single examples, which are single values or have some.
+    A dataset in place of a loader gives single examples. These are told by a scalar, such as the label in (image, 7).
     """
-    if _is_single(batch):
+    if _is_scalar(batch):
         return 1
     if isinstance(batch, Mapping):
-        parts = list(batch.values())
-        # In TensorFlow, the empty shape of a single value is true too.
-        arrays = [part for part in parts if getattr(part, "shape", None) and not _is_single(part)]
-        if _is_row(batch) or (not arrays and any(map(_is_single, parts))):
+        columns = list(batch.values())
+        # In TensorFlow, the empty shape of a scalar is true too.
+        arrays = [column for column in columns if getattr(column, "shape", None) and not _is_scalar(column)]
+        if _is_hugging_face_row(batch) or (not arrays and any(map(_is_scalar, columns))):
             return 1
-        return _rows(next(part for part in arrays or parts if part is not None))
+        return _count_rows(next(column for column in arrays or columns if column is not None))
     if isinstance(batch, tuple | list) and batch:
-        if isinstance(batch, tuple) and len(batch) > 1 and _is_single(batch[1]):
+        if isinstance(batch, tuple) and len(batch) > 1 and _is_scalar(batch[1]):
             return 1
-        first = next((part for part in batch if part is not None and not _is_single(part)), None)
-        return len(batch) if first is None else _rows(first)
-    return _rows(batch)
+        inputs = next((column for column in batch if column is not None and not _is_scalar(column)), None)
+        # A list of only scalars, such as texts, is itself the column.
+        return len(batch) if inputs is None else _count_rows(inputs)
+    return _count_rows(batch)
 
 
-def _is_row(item: Mapping[Any, Any]) -> bool:
+def _is_hugging_face_row(item: Mapping[Any, Any]) -> bool:
     """Whether this is one example by the names of Hugging Face: one sequence of tokens, one chat, or one label."""
     for name, value in item.items():
-        if name in ("label", "labels") and _is_single(value):
+        if name in ("label", "labels") and _is_scalar(value):
             return True
         is_sequence = str(name).endswith("input_ids") or name == "messages"
-        if is_sequence and length_of(value) and (_is_single(value[0]) or isinstance(value[0], Mapping)):
+        if is_sequence and length_of(value) and (_is_scalar(value[0]) or isinstance(value[0], Mapping)):
             return True
     return False
 
 
-def _is_single(value: Any) -> bool:
+def _is_scalar(value: Any) -> bool:
     return bool(np.isscalar(value)) or getattr(value, "shape", None) == ()
 
 
-def _rows(inputs: Any) -> int:
-    """Returns the length of the inputs, which may be several arrays or a mapping. A sparse matrix has only a shape, and
-    torch's packed sequences tell how many go on at each step."""
-    if hasattr(inputs, "batch_sizes"):
+def _count_rows(inputs: Any) -> int:
+    """Returns the length of the inputs, which may be several arrays or a mapping. A sparse matrix has only a shape."""
+    if hasattr(inputs, "batch_sizes"):  # a PackedSequence, whose first time step has all examples
         return int(inputs.batch_sizes[0])
     if isinstance(inputs, tuple | Mapping) and len(inputs):
         return size_of(inputs)
@@ -320,11 +329,11 @@ def as_declared(data: Any, names: DataNames) -> Any:
     Returns training or held-out data whose DataFrames have the declared order. Raises DataMismatch.
     """
     if names.classes:
-        _check_numbering(data, names)
-    return _ordered(data, names) if names.features else data
+        _check_class_numbers(data, names)
+    return _order_columns(data, names) if names.features else data
 
 
-def _ordered(data: Any, names: DataNames) -> Any:
+def _order_columns(data: Any, names: DataNames) -> Any:
     """The inputs of a tuple (inputs, targets, …) get only the features. Any other frame may hold its targets too, so
     its other columns follow the features."""
     if is_frame(data):
@@ -333,22 +342,24 @@ def _ordered(data: Any, names: DataNames) -> Any:
     if type(data) not in (tuple, list) or not data:
         return data
     if not is_frame(data[0]):
-        parts = [_ordered(part, names) if type(part) in (tuple, list) else part for part in data]
+        # Batches that may each be (inputs, targets). If nothing changes, the user keeps the same list object.
+        parts = [_order_columns(part, names) if type(part) in (tuple, list) else part for part in data]
         return data if all(new is old for new, old in zip(parts, data, strict=True)) else type(data)(parts)
-    if any(not is_frame(part) or set(names.features).isdisjoint(part.columns) for part in data[1:]):
+    has_targets = any(not is_frame(part) or set(names.features).isdisjoint(part.columns) for part in data[1:])
+    if has_targets:
         return type(data)([names.select_features(data[0]), *data[1:]])
-    return type(data)(_ordered(part, names) for part in data)
+    return type(data)(_order_columns(batch, names) for batch in data)
 
 
-def _check_numbering(data: Any, names: DataNames) -> None:
+def _check_class_numbers(data: Any, names: DataNames) -> None:
     """Refuses a dataset that has numbered the classes that it found, as torchvision's do, and not as the job does."""
     dataset = data.dataset if hasattr(data, "batch_sampler") else data
     while hasattr(dataset, "indices") and hasattr(dataset, "dataset"):  # a Subset keeps the labels
         dataset = dataset.dataset
-    own = getattr(dataset, "class_to_idx", None)
-    if not isinstance(own, Mapping) or getattr(dataset, "target_transform", None) is not None:
+    class_to_idx = getattr(dataset, "class_to_idx", None)
+    if not isinstance(class_to_idx, Mapping) or getattr(dataset, "target_transform", None) is not None:
         return
-    for (name, number), declared in zip(own.items(), names.class_numbers(own), strict=True):
+    for (name, number), declared in zip(class_to_idx.items(), names.class_numbers(class_to_idx), strict=True):
         if number != declared:
             raise DataMismatch(
                 f"spec.data.classes: this silo's dataset gives {name!r} the number {number}, and the job {declared}; "

@@ -11,22 +11,27 @@ from umbel.sdk.reported_metrics import NotANumber, as_float
 SEQUENCES = (tuple, list)
 
 
-def split(returned: Any, is_model: Callable[[Any], bool]) -> tuple[Any, dict[str, Any]]:
+def split_model_and_metrics(returned: Any, is_model: Callable[[Any], bool]) -> tuple[Any, dict[str, Any]]:
     """Returns (the model among the returned values, or None; the metrics).
 
     ``is_model`` tells whether a value is a model. Beside one, only numbers and metrics by name are read, because a
-    script may return its optimizer too. A checkpoint has all of them by name.
+    script may return its optimizer too. ``model, optimizer, 0.3`` gives the model and {"loss": 0.3}, and so does the
+    checkpoint ``{"state": model.state_dict(), "loss": 0.3}``.
     """
     if is_model(returned):
         return returned, {}
     if isinstance(returned, Mapping):
-        found = [part for part in returned.values() if _is_within(part, is_model)]
-        if found:
-            return found[0], {name: part for name, part in returned.items() if _is_number(part)}
-    places = [place for place, part in enumerate(returned) if is_model(part)] if isinstance(returned, SEQUENCES) else []
-    if places:
-        measured = [part for place, part in enumerate(returned) if place != places[0] and _is_measured(part)]
-        return returned[places[0]], as_metrics(measured[0] if len(measured) == 1 else measured or None)
+        # A JAX model of one array looks like any number, so a number in a mapping is taken for a metric.
+        models = [value for value in returned.values() if is_model(value) and not _is_number(value)]
+        if models:
+            return models[0], {name: value for name, value in returned.items() if _is_number(value)}
+    if isinstance(returned, SEQUENCES):
+        model_indices = [index for index, value in enumerate(returned) if is_model(value)]
+        if model_indices:
+            others = list(returned)
+            model = others.pop(model_indices[0])
+            metrics = [value for value in others if _is_metric(value)]
+            return model, as_metrics(metrics[0] if len(metrics) == 1 else metrics or None)
     return None, as_metrics(returned)
 
 
@@ -37,40 +42,36 @@ def as_metrics(returned: Any) -> dict[str, Any]:
     """
     if returned is None:
         return {}
-    found = by_name(returned)
-    return dict(found) if isinstance(found, Mapping) else {"loss": found}
+    metrics = metrics_by_name(returned)
+    return dict(metrics) if isinstance(metrics, Mapping) else {"loss": metrics}
 
 
-def by_name(returned: Any) -> Any:
+def metrics_by_name(returned: Any) -> Any:
     """Returns the metrics of a tuple or list that has one mapping, such as (loss, {"accuracy": 0.9}), and those of a
     dataclass or named tuple. Other values are returned as they are."""
     if is_dataclass(returned) and not isinstance(returned, type):
         return {field.name: getattr(returned, field.name) for field in fields(returned)}
-    parts = returned if isinstance(returned, SEQUENCES) else ()
-    named = [part for part in parts if isinstance(part, Mapping)]
-    if not named and callable(getattr(returned, "_asdict", None)):
+    values = returned if isinstance(returned, SEQUENCES) else ()
+    mappings = [value for value in values if isinstance(value, Mapping)]
+    if not mappings and callable(getattr(returned, "_asdict", None)):
         return returned._asdict()
-    if len(named) != 1:
+    if len(mappings) != 1:
         return returned
-    others = [part for part in parts if part is not named[0] and _is_measured(part)]
-    return ({"loss": others[0]} if len(others) == 1 else {}) | dict(named[0])
+    # A single number beside the mapping is the loss.
+    numbers = [value for value in values if value is not mappings[0] and _is_metric(value)]
+    return ({"loss": numbers[0]} if len(numbers) == 1 else {}) | dict(mappings[0])
 
 
-def _is_within(part: Any, is_model: Callable[[Any], bool]) -> bool:
-    """Whether a value in a mapping is a model. A model of one array looks like a number, which a metric is."""
-    return is_model(part) and not _is_number(part)
+def _is_metric(value: Any) -> bool:
+    """Whether this is a number or a flat mapping. A nested one may be the state of an optimizer."""
+    if isinstance(value, Mapping):
+        return not any(isinstance(item, Mapping | list | tuple) for item in value.values())
+    return _is_number(value)
 
 
-def _is_measured(part: Any) -> bool:
-    """Whether this is a number, or a mapping without others in it, as the state of an optimizer has them."""
-    if isinstance(part, Mapping):
-        return not any(isinstance(value, Mapping | list | tuple) for value in part.values())
-    return _is_number(part)
-
-
-def _is_number(part: Any) -> bool:
+def _is_number(value: Any) -> bool:
     try:
-        as_float(part)
+        as_float(value)
     except NotANumber:
         return False
     return True

@@ -11,8 +11,8 @@ from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress, TimeUp
 
 
-def begin(progress: Progress) -> None:
-    """Raises TimeUp if a script starts one more trainer although the round is closing."""
+def delegate_steps(progress: Progress) -> None:
+    """Lets a trainer count the steps from now on. Raises TimeUp if a script starts a further one after the deadline."""
     if progress.delegated and progress.stop_here():
         progress.cut = True
         raise TimeUp
@@ -28,22 +28,24 @@ def total_rounds(ctx: Context) -> int:
 
 
 def stops_early(callbacks: list[Any], progress: Progress) -> bool:
-    """Whether the training may end before its plan: the user has declared it, or else a callback sets the flag for that
-    of either framework."""
+    """Whether the training may end before its planned steps: as the user has declared, or else if the code of a
+    callback mentions a stop flag of Lightning or transformers."""
     if progress.stops_early is not None:
         return progress.stops_early
-    kinds = {kind for callback in callbacks for kind in type(callback).__mro__}
-    others = [
-        kind for kind in kinds if kind.__name__ != "DefaultFlowCallback" and not kind.__module__.startswith("umbel.")
-    ]
-    functions = [inspect.unwrap(f) for kind in others for f in vars(kind).values() if inspect.isfunction(f)]
-    names = {name for function in functions for name in getattr(getattr(function, "__code__", None), "co_names", ())}
+    names: set[str] = set()  # of the attributes and globals in the callbacks' methods
+    for cls in {base for callback in callbacks for base in type(callback).__mro__}:
+        # These stop only at the planned end, or at the deadline.
+        if cls.__name__ == "DefaultFlowCallback" or cls.__module__.startswith("umbel."):
+            continue
+        for method in filter(inspect.isfunction, vars(cls).values()):
+            code = getattr(inspect.unwrap(method), "__code__", None)
+            names.update(getattr(code, "co_names", ()))
     return bool(names & {"should_stop", "should_training_stop", "should_epoch_stop"})
 
 
-def begins_again(follower: object) -> Remark:
-    """Returns the notice for a callback, a scheduler or a named setting that follows a metric or averages weights."""
-    name = follower if isinstance(follower, str) else type(follower).__name__
+def begins_again(component: object) -> Remark:
+    """Returns the notice that a callback, scheduler or named setting, such as EarlyStopping, is reset each round."""
+    name = component if isinstance(component, str) else type(component).__name__
     return Remark(
         f"{name} begins again",
         f"{name} acts within a round, and begins again in the next; over all rounds, use a schedule by steps or "
@@ -51,7 +53,7 @@ def begins_again(follower: object) -> Remark:
     )
 
 
-def advance(scheduler: Any, position: int, progress: Progress) -> None:
+def fast_forward_scheduler(scheduler: Any, position: int, progress: Progress) -> None:
     """Steps a learning-rate scheduler to where the earlier rounds have left it. One that follows a metric stays."""
     if "metrics" in inspect.signature(scheduler.step).parameters:
         progress.remarks += (begins_again(scheduler),)

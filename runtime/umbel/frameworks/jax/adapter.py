@@ -12,7 +12,7 @@ import numpy as np
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal
 from umbel.frameworks.common.arguments import takes_positional
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
-from umbel.frameworks.common.returned import split
+from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.jax_optimizers import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
@@ -163,7 +163,7 @@ class JaxClient(Adapter):
         for epoch in self._epochs(ctx):
             before = _by_name(tree)
             returned = self._train(tree, epoch, ctx)
-            trained, metrics = split(returned, lambda part: _by_name(part).keys() == names)
+            trained, metrics = split_model_and_metrics(returned, lambda part: _by_name(part).keys() == names)
             leaves = _by_name(tree if trained is None else trained)
             if trained is None and all(leaves.get(name) is leaf for name, leaf in before.items()):
                 kind = type(returned).__name__

@@ -14,7 +14,7 @@ import numpy as np
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.frameworks.common.arguments import build, gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
-from umbel.frameworks.common.returned import by_name, split
+from umbel.frameworks.common.returned import metrics_by_name, split_model_and_metrics
 from umbel.frameworks.inferred.keras import keras_batches, keras_schedules, keras_steps, keras_trainable
 from umbel.frameworks.inferred.keras.keras_callbacks import KeptCallbacks
 from umbel.frameworks.inferred.keras.keras_model import ProcessModel
@@ -235,7 +235,7 @@ class KerasClient(Adapter):
             steps += 0 if before is None else _steps_since(before, model, solver)
             for other in stepped.keys() - _step_counts(model).keys() if solver.active else ():
                 solver.observe(keras_steps.settings_of(other, not stepped[other]), keras_steps.first_weight(other))
-            trained, metrics = split(_by_name(returned, model), lambda part: _is_model(part, model))
+            trained, metrics = split_model_and_metrics(_by_name(returned, model), lambda part: _is_model(part, model))
             metrics, remarks = without_counts(metrics, model)
             ctx._progress.remarks += remarks
             if isinstance(trained, list):
@@ -261,7 +261,7 @@ class KerasClient(Adapter):
         finally:
             adapted = {layer.unpooled for layer in given if not np.array_equal(layer.values(), given[layer])}
             self._made.unpooled |= adapted
-        named = by_name(measured)
+        named = metrics_by_name(measured)
         if isinstance(named, Mapping):
             means, remarks = without_counts(named, model)
             if adapted or remarks:

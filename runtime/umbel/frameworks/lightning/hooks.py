@@ -164,7 +164,7 @@ class RoundHooks:
         keep_sigterm(trainer)
         if stage != "fit":
             return
-        trainers.begin(self._progress)
+        trainers.delegate_steps(self._progress)
         limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
         self._limits = limits
         if _used.get(trainer) == limits:

@@ -12,7 +12,7 @@ import numpy as np
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.frameworks.common.arguments import gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
-from umbel.frameworks.common.returned import split
+from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.sklearn import columns, missing_classes, scalers
 from umbel.frameworks.sklearn import fitted_state as state
 from umbel.frameworks.sklearn.estimators import Estimators, check_solver, noticing_restarts, starts_cold
@@ -231,7 +231,7 @@ class SklearnClient(Adapter):
             except ValueError as error:
                 self._check_classes(model, error)
                 raise
-            trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
+            trained, metrics = split_model_and_metrics(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
             columns.check(model, ctx.data.features)

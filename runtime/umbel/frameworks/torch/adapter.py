@@ -25,9 +25,9 @@ import torch
 from umbel.common.imports import AfterImport
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.frameworks.common.arguments import takes_context
-from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.common.by_example.counting import evaluate_per_example
 from umbel.frameworks.common.examples import ExamplesOf, Loader
-from umbel.frameworks.common.returned import split
+from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState, ScriptVariables
@@ -201,7 +201,7 @@ class TorchClient(Adapter):
         # The probe draws from a copy of the context, and the seeding is repeated, so that it shifts no random numbers.
         self._loss_is_mean = probe.run(RandomSource.of(changed(ctx, {}), ctx._dp_sgd.secret), self._loss_is_mean)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
-        return PrivateTraining(ctx, ctx._dp_sgd, loader, self._length(ctx), self._loss_is_mean)
+        return PrivateTraining(ctx, ctx._dp_sgd, loader, self._round_length(ctx), self._loss_is_mean)
 
     def _train_for_probe(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
         """Calls `train` outside the round's count of steps, with the same random numbers each time."""
@@ -317,7 +317,7 @@ class TorchClient(Adapter):
         with until_deadline(ctx, lambda: stepped_module() or not steps.foreign), self._attach_trainers(module, ctx):
             returned = self._call_train(in_training_mode(module), epoch, ctx)
         managed.refuse_sharded()
-        trained, metrics = split(returned, managed.is_model)
+        trained, metrics = split_model_and_metrics(returned, managed.is_model)
         epoch.other_steps = steps.done - steps_before
         managed.refuse_new_layers(module, steps.foreign)
         copied_back = trained is not None and managed.copy_from(trained, in_place=stepped_module())
@@ -378,7 +378,7 @@ class TorchClient(Adapter):
             try:
                 if ctx._dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)
-                    return by_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
+                    return evaluate_per_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
                 return self._call_evaluate(module, batches, ctx)
             except RuntimeError as error:
                 if self._evaluate_needs_grad or "does not require grad" not in str(error):

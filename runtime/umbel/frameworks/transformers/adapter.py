@@ -190,7 +190,8 @@ class TransformersClient(TrainerClient):
 
         def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:
             create(num_training_steps * trainers.total_rounds(ctx), optimizer)
-            trainers.advance(trainer.lr_scheduler, num_training_steps * trainers.rounds_before(ctx), ctx._progress)
+            earlier_steps = num_training_steps * trainers.rounds_before(ctx)
+            trainers.fast_forward_scheduler(trainer.lr_scheduler, earlier_steps, ctx._progress)
             return trainer.lr_scheduler
 
         trainer.create_scheduler = over_all_rounds

@@ -60,7 +60,7 @@ def attached(ctx: Context) -> Iterator[None]:
 
     @functools.wraps(original)
     def train(trainer: Any, *arguments: Any, **named: Any) -> Any:
-        trainers.begin(ctx._progress)
+        trainers.delegate_steps(ctx._progress)
         trainer.train_dataset = unwrapped(trainer.train_dataset)
         if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
             ctx._progress.remarks += (SAME_ROWS,)

@@ -1,4 +1,4 @@
-"""Takes held-out arrays and lists of batches apart into examples, each in the form that the whole had."""
+"""Splits held-out arrays and lists of batches into single examples, each in the form that `evaluate` expects."""
 
 from __future__ import annotations
 
@@ -17,35 +17,42 @@ from umbel.sdk.loaders import is_whole
 Example = Callable[[int], Loader]  # returns held-out data that consists of so many copies of one example
 
 
-def examples_of(held_out: Any) -> Iterator[Example]:
+def split_into_examples(held_out: Any) -> Iterator[Example]:
     if is_whole(held_out) or hasattr(held_out, "shape"):
-        yield from (partial(copies_of, held_out, size_of(held_out), row) for row in range(size_of(held_out)))
+        yield from (partial(repeat_row, held_out, size_of(held_out), row) for row in range(size_of(held_out)))
     else:
         for batch in held_out:
-            yield from (partial(_list_of, batch, size_of(batch), row) for row in range(size_of(batch)))
+            yield from (partial(_repeat_in_list, batch, size_of(batch), row) for row in range(size_of(batch)))
 
 
-def _list_of(batch: Any, rows: int, row: int, count: int) -> Loader:
-    """A list may hold examples in place of batches. These have a single value, such as a label."""
-    parts = batch.values() if isinstance(batch, Mapping) else batch if isinstance(batch, tuple | list) else [batch]
-    is_example = rows == 1 and any(np.isscalar(part) or getattr(part, "shape", None) == () for part in parts)
-    return [batch] * count if is_example else [copies_of(batch, rows, row, count)]
+def _repeat_in_list(batch: Any, rows: int, row: int, count: int) -> Loader:
+    """A list may hold examples in place of batches. These have a scalar, such as a label."""
+    if isinstance(batch, Mapping):
+        columns = list(batch.values())
+    else:
+        columns = list(batch) if isinstance(batch, tuple | list) else [batch]
+    is_example = rows == 1 and any(np.isscalar(column) or getattr(column, "shape", None) == () for column in columns)
+    return [batch] * count if is_example else [repeat_row(batch, rows, row, count)]
 
 
-def copies_of(part: Any, rows: int, row: int, count: int) -> Any:
-    """Returns a batch of copies of one of the ``rows`` rows of a batch. Raises Unsupported."""
-    if part is None or np.isscalar(part):
-        return part
-    if hasattr(part, "shape"):
-        if tuple(part.shape[:1]) == (rows,):
+def repeat_row(batch: Any, rows: int, row: int, count: int) -> Any:
+    """Returns ``count`` copies of one row of a batch of ``rows`` rows, in the same containers. Raises Unsupported.
+
+    Two copies of row 1 of {"x": [5, 6, 7], "y": [0, 1, 0]} are {"x": [6, 6], "y": [1, 1]}.
+    """
+    if batch is None or np.isscalar(batch):
+        return batch
+    if hasattr(batch, "shape"):
+        if tuple(batch.shape[:1]) == (rows,):
             with contextlib.suppress(TypeError):  # TensorFlow's tensors and some sparse formats cannot select rows
-                return getattr(part, "iloc", part)[np.full(count, row)]
-    elif isinstance(part, Mapping):
-        found = {name: copies_of(value, rows, row, count) for name, value in part.items()}
-        return found if isinstance(part, dict) else type(part)(found)  # type: ignore[call-arg]
-    elif isinstance(part, tuple | list) and not hasattr(part, "batch_sizes"):  # which marks a packed sequence
-        if len(part) == rows and all(map(np.isscalar, part)):
-            return type(part)([part[row]] * count)
-        columns = [copies_of(column, rows, row, count) for column in part]
-        return type(part)(*columns) if hasattr(part, "_fields") else type(part)(columns)
-    raise refusal(refusals.HELD_OUT, f"a batch with a {type(part).__name__} that has no row for each example")
+                return getattr(batch, "iloc", batch)[np.full(count, row)]
+    elif isinstance(batch, Mapping):
+        repeated = {name: repeat_row(column, rows, row, count) for name, column in batch.items()}
+        return repeated if isinstance(batch, dict) else type(batch)(repeated)  # type: ignore[call-arg]
+    elif isinstance(batch, tuple | list) and not hasattr(batch, "batch_sizes"):  # which marks a packed sequence
+        if len(batch) == rows and all(map(np.isscalar, batch)):  # one column, such as a list of texts
+            return type(batch)([batch[row]] * count)
+        columns = [repeat_row(column, rows, row, count) for column in batch]
+        is_named_tuple = hasattr(batch, "_fields")
+        return type(batch)(*columns) if is_named_tuple else type(batch)(columns)
+    raise refusal(refusals.HELD_OUT, f"a batch with a {type(batch).__name__} that has no row for each example")

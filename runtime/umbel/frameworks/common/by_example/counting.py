@@ -2,6 +2,9 @@
 
 `evaluate` gets one example at a time, in the form of the held-out data. Umbel turns each result into counts with a
 total weight of at most 1, and adds these up. The batch has the example twice, because many scripts fail on one row.
+
+A mean with the range 0 to 10 and the value 2 adds the counts (0.2, 0.8). A true positive adds (1, 0) to the counts of
+the recall, a false negative (0, 1), and a negative nothing. A person's three rows each add a third of their counts.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import numpy as np
 from umbel.frameworks.common.by_example import copies
 from umbel.frameworks.common.by_example.copies import Example
 from umbel.frameworks.common.examples import Loader
-from umbel.frameworks.common.returned import by_name
+from umbel.frameworks.common.returned import metrics_by_name
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.privacy import counts
@@ -27,11 +30,12 @@ from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
 
+# `umbel.metrics.auc` has fine bins. These are the ones of 0, of the edges of the coarse bins that get noise, and of 1.
 _LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 COPIES = 2
-SAME_SUM = 1e-4  # allows for the order in which a script adds its values
-SAME_VALUE = 0.01  # allows for a mean of batches, of which the last is smaller
+SUM_TOLERANCE = 1e-4  # allows for the order in which a script adds its values
+MEAN_TOLERANCE = 0.01  # allows for a mean of batches, of which the last is smaller
 ONE_AT_A_TIME = (
     "under differential privacy `evaluate` gets one held-out example at a time, so all its labels are the same; leave "
     "out metrics that need several classes, and give Keras its held-out data as arrays"
@@ -44,7 +48,7 @@ NO_MEAN = (
     "no held-out example has a value for {name}, so this silo sends only noise for it; return a plain number, "
     "`umbel.metrics.mean` or `dice_by_case`"
 )
-OF_A_MEAN = (
+MEAN_REMEDY = (
     "widen its range if that clips values, and return a mean over examples, such as the MSE in place of its root"
 )
 REMEDIES = {
@@ -65,11 +69,11 @@ class CountedMetrics(WithRemarks):
         self.examples = examples
 
 
-def by_example(
+def evaluate_per_example(
     evaluate: Evaluate, held_out: Loader, wanted: counts.Ranges, persons: Callable[[Any], Any] | None = None
 ) -> Mapping[str, float]:
     """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
-    of the last example, and are there only to tell the silo's people that they are not released.
+    of the last example, and are there only for the notice in the silo's log that they are not released.
 
     ``wanted``: the metrics that the job releases. Those with several counts are there even if no example adds to them.
     Otherwise an `evaluate` that returns a recall only for positives would show whether the silo has one. Raises
@@ -79,40 +83,42 @@ def by_example(
     by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row
     units = 0
     rows = 0
-    checked = set[tuple[str, bool]]()
+    checked_means = set[tuple[str, bool]]()
     returned = {}
-    evaluate = partial(_metrics, evaluate, [*counts.SIZES, *wanted])
-    for unit in _units_of(held_out, persons):
+    evaluate = partial(_call_evaluate, evaluate, [*counts.SIZES, *wanted])
+    for unit in _split_into_units(held_out, persons):
         units = units + 1
         rows = rows + len(unit)
         for example in unit:
             returned = evaluate(example(COPIES))
-            for name, own in _counts(returned, wanted):
+            for name, example_counts in _convert_to_counts(returned, wanted):
+                # A check costs further calls, so it is made only with the first example that suits it.
                 if name in counts.SIZES and name != ACCURACY and name not in by_row:
                     _check_counts(evaluate, example, name)
-                totals[name] = totals.get(name, 0) + own / len(unit)
-                by_row[name] = by_row.get(name, 0) + own
-                mean = _mean(returned, name)
-                if _is_telling(mean):
-                    kind = (name, _is_tiny(name, mean))
-                    if kind not in checked:
-                        checked.add(kind)
+                totals[name] = totals.get(name, 0) + example_counts / len(unit)
+                by_row[name] = by_row.get(name, 0) + example_counts
+                mean = _read_mean(returned, name)
+                if _is_checkable(mean):
+                    case = (name, _is_tiny(name, mean))  # a tiny value allows only a weaker check
+                    if case not in checked_means:
+                        checked_means.add(case)
                         _check_mean(evaluate, example, name, mean)
     if not units:
         return {}
-    found = {
+    bounded = {
         name: total / units if name == ACCURACY else BoundedCounts.from_shares(name, total / units)
         for name, total in totals.items()
     }
-    means = CountedMetrics({**returned, **found} if isinstance(returned, Mapping) else found, units)
+    metrics = CountedMetrics({**returned, **bounded} if isinstance(returned, Mapping) else bounded, units)
+    # The rest makes only notices. A plain evaluation weights rows and not persons, so it is compared with `by_row`.
     values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
-    texts = {name: NOT_COUNTED if name in counts.SIZES else NO_MEAN for name in totals if name not in by_row}
-    uncounted = (Remark(f"{name} not counted", text.format(name=name)) for name, text in texts.items())
-    means.remarks = (*uncounted, *_differences(evaluate, held_out, values, wanted))
-    return means
+    messages = {name: NOT_COUNTED if name in counts.SIZES else NO_MEAN for name in totals if name not in by_row}
+    uncounted = (Remark(f"{name} not counted", message.format(name=name)) for name, message in messages.items())
+    metrics.remarks = (*uncounted, *_compare_with_plain_evaluation(evaluate, held_out, values, wanted))
+    return metrics
 
 
-def _differences(
+def _compare_with_plain_evaluation(
     evaluate: Evaluate, held_out: Loader, counted: Mapping[str, float], ranges: counts.Ranges
 ) -> Iterator[Remark]:
     """Yields a remark for each metric whose value on all held-out data is not the one that was ``counted``. The counts
@@ -125,29 +131,29 @@ def _differences(
     for name, share in counted.items():
         low, high = ranges[name]
         value = low + (high - low) * share
-        if abs(whole[name] - value) > SAME_VALUE * (high - low):
+        if abs(whole[name] - value) > MEAN_TOLERANCE * (high - low):
             how = "by the counts of" if name in counts.SIZES and name != ACCURACY else "as a mean over"
             text = (
                 f"{name} is {whole[name]:.3g} on all held-out data, but {value:.3g} {how} single examples, which is "
-                f"what differential privacy releases; {REMEDIES.get(name, OF_A_MEAN)}"
+                f"what differential privacy releases; {REMEDIES.get(name, MEAN_REMEDY)}"
             )
             yield Remark(f"{name} is no mean", text)
 
 
-def _metrics(evaluate: Evaluate, names: list[str], batches: Loader) -> Any:
+def _call_evaluate(evaluate: Evaluate, names: list[str], batches: Loader) -> Any:
     try:
         returned = evaluate(batches)
     except ValueError as error:
         error.add_note(ONE_AT_A_TIME)
         raise
-    return with_declared_names(by_name(returned), names, "evaluate")
+    return with_declared_names(metrics_by_name(returned), names, "evaluate")
 
 
-def _counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[str, Any]]:
+def _convert_to_counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[str, Any]]:
     """Yields what one example adds to the counts of each metric. An example with several labels, such as an image with
     one for each pixel, divides its weight of 1 among them."""
     for name, (low, high) in {ACCURACY: counts.RANGE, **wanted}.items():
-        mean = _mean(metrics, name)
+        mean = _read_mean(metrics, name)
         if mean is not None:
             share = min(max((mean - low) / (high - low), 0.0), 1.0)
             yield name, share if name == ACCURACY else np.array([share, 1 - share])
@@ -158,22 +164,24 @@ def _counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[str, Any]]:
         keys = np.array(list(value.cells))
         weights = np.abs(np.array(list(value.cells.values()), np.float64))
         if name == value.kind == counts.AUC:
-            places = _bins(keys >> 1) + counts.BINS * (keys & 1)
-            yield name, np.bincount(places, weights, 2 * counts.BINS) / weights.sum()
+            # A key is 2 · the score's bin + the label. The result is the negatives' histogram, then the positives'.
+            indices = _coarsen_bins(keys >> 1) + counts.BINS * (keys & 1)
+            yield name, np.bincount(indices, weights, 2 * counts.BINS) / weights.sum()
         elif name == kind and name in (counts.PRECISION, counts.RECALL) and label.isdigit():
+            # A key is a cell of the confusion matrix. The result is (TP, FN) for the recall, and else (TP, FP).
             actual, predicted = (classes == int(label) for classes in np.divmod(keys, pooled.CLASSES))
-            missed = (actual if name == counts.RECALL else predicted) & (actual != predicted)
-            yield name, np.array([weights[actual & predicted].sum(), weights[missed].sum()]) / weights.sum()
+            errors = (actual if name == counts.RECALL else predicted) & (actual != predicted)
+            yield name, np.array([weights[actual & predicted].sum(), weights[errors].sum()]) / weights.sum()
 
 
-def _bins(fine: Any) -> Any:
+def _coarsen_bins(fine: Any) -> Any:
     """Returns the bins of the noised counts for those of `umbel.metrics.auc`. Raises Unsupported."""
     if fine.min() < _LOWEST or fine.max() > _HIGHEST:
         raise refusal(refusals.NO_PROBABILITY)
     return np.searchsorted(_EDGES, fine, side="right")
 
 
-def _mean(metrics: Any, name: str) -> float | None:
+def _read_mean(metrics: Any, name: str) -> float | None:
     """Returns a mean, or None if there is none. An accuracy is within its range, with 0 for NaN. A pooled metric such
     as an RMSE is no mean of its values for single examples."""
     value = metrics.get(name) if callable(getattr(metrics, "items", None)) else None
@@ -188,7 +196,7 @@ def _mean(metrics: Any, name: str) -> float | None:
     return None if math.isnan(number) else number
 
 
-def _is_telling(mean: float | None) -> bool:
+def _is_checkable(mean: float | None) -> bool:
     """Whether `_check_mean` can learn from this value. It does not depend on the range, which the hub chooses: a
     refusal must not tell whether a value is in it."""
     return mean is not None and math.isfinite(mean) and mean != 0 and abs(mean - 1) > ROUNDING
@@ -210,29 +218,35 @@ def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
 
 
 def _check_mean(evaluate: Evaluate, example: Example, name: str, mean: Any) -> None:
-    """An example can be partly right, as a sentence or an image with a label for each pixel is. But such a value also
-    comes from a script that divides by the size of its whole dataset, or that reads data of its own."""
-    more = _mean(evaluate(example(COPIES + 1)), name)
-    if more is None or (
-        math.isclose(more / (COPIES + 1), mean / COPIES, rel_tol=SAME_VALUE)
-        if _is_tiny(name, mean)
-        else not math.isclose(more, mean, rel_tol=0.1)
-    ):
+    """Raises Unsupported unless ``mean`` is a mean over the examples that `evaluate` has got.
+
+    An accuracy of 0.02 can be right for one example, such as an image with a label for each pixel. But it also comes
+    from a script that divides 2 right copies by the 100 rows of its dataset. That one returns 0.03 for 3 copies.
+    """
+    with_extra_copy = _read_mean(evaluate(example(COPIES + 1)), name)
+    if with_extra_copy is None or not _is_independent_of_copies(name, mean, with_extra_copy):
         raise refusal(refusals.NO_SHARE, f"{name} is not divided by the number of examples that it got")
     try:
-        without, again = (_mean(evaluate([]), name) for _ in range(2))
+        on_empty, on_empty_again = (_read_mean(evaluate([]), name) for _ in range(2))
     except Exception:  # a script that reads its batches may fail in any way without one
         return
-    # Data of its own give the same value, or varying ones if they are shuffled. A script that keeps counting from call
-    # to call repeats its last value.
-    if without != again or any(without and math.isclose(without, it, rel_tol=SAME_SUM) for it in (mean, more)):
+    # A script that reads data of its own gives the same value without batches, or varying ones if it shuffles. One that
+    # keeps counting from call to call repeats its last value.
+    repeats = on_empty and any(math.isclose(on_empty, seen, rel_tol=SUM_TOLERANCE) for seen in (mean, with_extra_copy))
+    if on_empty != on_empty_again or repeats:
         raise refusal(refusals.NO_SHARE, f"{name} does not come from these examples")
 
 
-def _units_of(held_out: Loader, persons: Callable[[Any], Any] | None) -> Iterator[list[Example]]:
+def _is_independent_of_copies(name: str, mean: float, with_extra_copy: float) -> bool:
+    if _is_tiny(name, mean):  # it may vary, as long as it does not grow like a sum
+        return not math.isclose(with_extra_copy / (COPIES + 1), mean / COPIES, rel_tol=MEAN_TOLERANCE)
+    return math.isclose(with_extra_copy, mean, rel_tol=0.1)
+
+
+def _split_into_units(held_out: Loader, persons: Callable[[Any], Any] | None) -> Iterator[list[Example]]:
     """Yields the examples of each protected unit. A script for another framework may use torch's loaders too."""
     if "torch" not in sys.modules:
-        return ([example] for example in copies.examples_of(held_out))
+        return ([example] for example in copies.split_into_examples(held_out))
     from umbel.frameworks.torch.dp_sgd.evaluation import held_out_units
 
     return held_out_units(held_out, persons)

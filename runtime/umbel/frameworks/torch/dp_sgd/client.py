@@ -132,7 +132,7 @@ class LossClient(TorchClient):
         if not module.training:  # it was loaded that way; parts that the factory has put into evaluation mode stay so
             module.train()
         loader = self._examples.train(ctx)
-        length = self._length(ctx)
+        length = self._round_length(ctx)
         return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *args: self._train(*args, ctx))
 
     def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:

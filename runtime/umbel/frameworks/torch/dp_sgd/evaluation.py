@@ -1,4 +1,4 @@
-"""Splits torch's held-out loaders and datasets into examples, which `by_example` evaluates one at a time."""
+"""Splits torch's held-out loaders and datasets into examples, for `evaluate_per_example`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from torch.utils import data
 
-from umbel.frameworks.common.by_example.copies import Example, copies_of, examples_of
+from umbel.frameworks.common.by_example.copies import Example, repeat_row, split_into_examples
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
@@ -39,7 +39,7 @@ def _split_held_out(held_out: Any) -> Iterator[Example]:
         for index in range(len(held_out)):
             yield partial(_dataset_of_copies, held_out, index)
     else:
-        yield from examples_of(held_out)
+        yield from split_into_examples(held_out)
 
 
 def _distinct_indices(loader: Any) -> list[Any]:
@@ -84,5 +84,5 @@ def _loader_of_copies(loader: Any, item: Any, count: int) -> Any:
 
 def _dataset_of_copies(dataset: Any, index: int, count: int) -> Any:
     if type(dataset) is data.TensorDataset:
-        return data.TensorDataset(*copies_of(dataset.tensors, len(dataset), index, count))
+        return data.TensorDataset(*repeat_row(dataset.tensors, len(dataset), index, count))
     return _Repeated(dataset, dataset[index], count)

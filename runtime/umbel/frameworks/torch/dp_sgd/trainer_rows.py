@@ -1,7 +1,7 @@
 """Lets a `Trainer` of Hugging Face evaluate one held-out example at a time.
 
-The rows are those of the trainer's own held-out data, which it may have tokenized. So `by_example` splits an array
-of row indices, and the trainer gets the rows at these indices.
+The rows are those of the trainer's own held-out data, which it may have tokenized. So `evaluate_per_example` splits an
+array of row indices, and the trainer gets the rows at these indices.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from torch.utils import data
 
-from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.common.by_example.counting import evaluate_per_example
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.privacy.counts import Ranges
 from umbel.sdk.loaders import length_of
@@ -25,7 +25,7 @@ NO_ROWS = (
 
 
 def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, float]:
-    """Returns what `by_example` returns. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
+    """Returns the bounded metrics. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
     rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
     # TRL's packing joins several examples in one row.
     is_packed = getattr(trainer.args, "eval_packing", None)
@@ -42,7 +42,7 @@ def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, f
     handler.callbacks = []  # they would print each example's result, or send it to a tracker
     arguments.dataloader_persistent_workers = False  # the trainer would use the first example's loader for all
     try:
-        return by_example(partial(_evaluate, trainer, rows), np.arange(count), wanted)
+        return evaluate_per_example(partial(_evaluate, trainer, rows), np.arange(count), wanted)
     finally:
         trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks = saved
 

@@ -16,7 +16,7 @@ import torch
 from torch.nn.parallel import DistributedDataParallel
 from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 
-from umbel.frameworks.common.examples import Loader, sampler_of_ranks
+from umbel.frameworks.common.examples import Loader, find_distributed_sampler
 from umbel.frameworks.inferred.torch import optimizer_state
 from umbel.frameworks.torch.adapter import TorchClient
 from umbel.frameworks.torch.empty_module import build_without_weights
@@ -173,11 +173,11 @@ class ParallelClient(TorchClient, LedClient):
     def _check_examples(self, ctx: Context, group: RankGroup) -> None:
         train = self._examples.train(ctx)
         test = self._examples.test(ctx)
-        sampler = sampler_of_ranks(train, ctx.world_size)
+        sampler = find_distributed_sampler(train, ctx.world_size)
         is_split = all(group.all_gather(sampler is not None and sampler.rank == ctx.rank))
         if not (is_split or self._uses_trainer or self._examples.declared_count):  # a trainer splits the data itself
             raise Unsupported(NOT_SPLIT)
-        if sampler_of_ranks(test, ctx.world_size) is not None:
+        if find_distributed_sampler(test, ctx.world_size) is not None:
             raise Unsupported(f"the held-out data is split among the ranks; {HELD_OUT_REMEDY}")
         for kind, loader in (("training", train), ("held-out", test)):
             lengths = group.all_gather(length_of(loader))
@@ -214,8 +214,8 @@ class ParallelClient(TorchClient, LedClient):
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
         """A DistributedSampler repeats its order unless it is told the epoch, which `train` does not know."""
-        sampler = sampler_of_ranks(loader, ctx.world_size)
-        earlier_epochs = max(0, ctx.round - 1) * math.ceil(self._length(ctx)[0])
+        sampler = find_distributed_sampler(loader, ctx.world_size)
+        earlier_epochs = max(0, ctx.round - 1) * math.ceil(self._round_length(ctx)[0])
         for number, epoch in enumerate(super()._epochs_of(loader, ctx), earlier_epochs):
             if sampler is not None:
                 sampler.set_epoch(number)
