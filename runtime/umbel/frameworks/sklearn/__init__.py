@@ -1,1 +1,5 @@
-"""Support for scikit-learn."""
+"""Support for scikit-learn.
+
+The adapter patches methods of the estimator that `train` gets. If `train` pickles it, the file names the functions and
+attributes of those patches, such as `columns._note`. So these names have to stay.
+"""

@@ -13,9 +13,8 @@ from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, ref
 from umbel.frameworks.common.arguments import gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
 from umbel.frameworks.common.returned import split_model_and_metrics
-from umbel.frameworks.sklearn import columns, missing_classes, scalers
-from umbel.frameworks.sklearn import fitted_state as state
-from umbel.frameworks.sklearn.estimators import Estimators, check_solver, noticing_restarts, starts_cold
+from umbel.frameworks.sklearn import columns, fitted_state, missing_classes, scalers
+from umbel.frameworks.sklearn.estimators import Estimators, check_solver, lacks_warm_start, warn_of_schedule_resets
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
 from umbel.sdk.model_file import ModelFile, ModelFileError
@@ -105,9 +104,8 @@ def federate(
         True
     """
     estimators = Estimators(model, features, classes, outputs, dtype)
-    return SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers).declare(
-        num_examples, stops_early
-    )
+    client = SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers)
+    return client.declare(num_examples, stops_early)
 
 
 def load(
@@ -148,17 +146,17 @@ def load(
     if not hasattr(model, "get_params") and takes_context(model):
         raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")
     file = ModelFile(path)
-    made = Estimators(model, features, classes, outputs, dtype).allocated(Context(data=file.names))
-    arrays = state.arrays(made)
-    shapes = {name: array.shape for name, array in (arrays | scalers.initial(made)).items()}
+    estimator = Estimators(model, features, classes, outputs, dtype).allocate(Context(data=file.names))
+    arrays = fitted_state.get_arrays(estimator)
+    shapes = {name: array.shape for name, array in (arrays | scalers.create_buffers(estimator)).items()}
     file.check(shapes, "give the model, features and classes that the job gave to `federate`")
-    for name in arrays:  # the files of older jobs have only one set of weights
-        if name not in file.arrays and name.rpartition(".")[2] not in (*state.RUNNING, "t_"):
+    for name in arrays:  # the files of older jobs lack the iterate and the step count of averaged SGD
+        if name not in file.arrays and name.rpartition(".")[2] not in (*fitted_state.SGD_ITERATE, "t_"):
             raise ModelFileError(f"{path}: has no {name!r}; a private tensor is only in the silo's own file")
-    state.load(made, file.arrays)
-    scalers.load(made, file.arrays)
-    state.release(made)
-    return made
+    fitted_state.set_arrays(estimator, file.arrays)
+    scalers.prepare_for_prediction(estimator, file.arrays)
+    fitted_state.remove_patches(estimator)
+    return estimator
 
 
 class SklearnClient(Adapter):
@@ -182,51 +180,54 @@ class SklearnClient(Adapter):
         self._pool_scalers = pool_scalers
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        model = self._estimators.allocated(self._same_context(ctx))
-        arrays = {name: self._initial_value(name, array) for name, array in state.arrays(model).items()}
-        statistics = scalers.initial(model) if self._pool_scalers else {}
+        model = self._estimators.allocate(self._same_context(ctx))
+        arrays = {name: self._initial_value(name, array) for name, array in fitted_state.get_arrays(model).items()}
+        statistics = scalers.create_buffers(model) if self._pool_scalers else {}
         return arrays | {name: Buffer(array) for name, array in statistics.items()}
 
     def check_job(self, job: Context) -> None:
         refuse_proximal(job)
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
-        model = self._estimators.allocated(self._same_context(Context(config=job.config, seed=job.seed, data=job.data)))
+        model = self._estimators.allocate(self._same_context(Context(config=job.config, seed=job.seed, data=job.data)))
         if self._pool_scalers:
-            arrays = state.arrays(model)
-            given = () if zeros is None else arrays.keys() - zeros
-            state.load(model, {name: np.full_like(array, name in given) for name, array in arrays.items()})
-            scalers.check(model, job)
+            # The check asks only which arrays the initial model has set, so ones stand in for their values.
+            arrays = fitted_state.get_arrays(model)
+            preset = () if zeros is None else arrays.keys() - zeros
+            placeholders = {name: np.full_like(array, name in preset) for name, array in arrays.items()}
+            fitted_state.set_arrays(model, placeholders)
+            scalers.check_poolable(model, job)
 
     def _initial_value(self, name: str, array: Any) -> Any:
         """Returns the initial value of one array. A linear model starts at zero. Layers keep the estimator's random
         values, because from zero all their neurons would stay equal."""
-        own = name.rpartition(".")[2]
-        if own.isdigit():
+        attribute = name.rpartition(".")[2]
+        if attribute.isdigit():  # a layer, such as "coefs_.0"
             return array.copy()
-        if own == "t_":
+        if attribute == "t_":  # SGD counts its steps from 1
             return Buffer(np.ones_like(array))
-        scaling = any(own in names for names in state.SCALERS.values())
-        return Buffer(np.zeros_like(array)) if scaling else np.zeros_like(array)
+        is_of_scaler = any(attribute in attributes for attributes in fitted_state.SCALERS.values())
+        return Buffer(np.zeros_like(array)) if is_of_scaler else np.zeros_like(array)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
-        model = self._loaded(parameters, ctx)
-        last = state.parts(model)[-1][1]
+        model = self._load_model(parameters, ctx)
+        predictor = fitted_state.final_step(model)
         if self._pool_scalers:
-            scalers.check(model, ctx)
-            scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
-        check_solver(last, ctx)
-        missing_classes.tolerate(last)
+            scalers.check_poolable(model, ctx)
+            scalers.prepare_for_training(model, parameters, ctx._local_parameters, ctx.round)
+        check_solver(predictor, ctx)
+        missing_classes.patch_fit(predictor)
         if not ctx.data.features:
-            columns.watch(model, columns.FITTING)
-        if state.decays(last):
-            last.t_ = float(self._state.get(SGD_STEPS, 1))
+            columns.record_input_columns(model, columns.FIT_METHODS)
+        if fitted_state.has_decaying_rate(predictor):
+            predictor.t_ = float(self._state.get(SGD_STEPS, 1))
+
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
             returned = None
             try:
-                with until_deadline(ctx), noticing_restarts(last, self._knows_round, ctx):
+                with until_deadline(ctx), warn_of_schedule_resets(predictor, self._knows_round, ctx):
                     returned = self._train(model, epoch, ctx)
             except ValueError as error:
                 self._check_classes(model, error)
@@ -234,67 +235,71 @@ class SklearnClient(Adapter):
             trained, metrics = split_model_and_metrics(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
-            columns.check(model, ctx.data.features)
-        if not ctx.data.features and columns.are_named(model, self._examples.as_returned(ctx)):
-            ctx._progress.remarks += (columns.BY_POSITION,)
-        ctx._progress.columns = () if ctx.data.features else columns.seen(model)
-        fitted = state.parts(model)[-1][1]
-        if state.decays(fitted):
-            self._state[SGD_STEPS] = np.asarray(fitted.t_)
-        if missing_classes.had_one_class(last):
-            ctx._progress.remarks += (ONE_CLASS,)
-        if starts_cold(last):
-            ctx._progress.remarks += (COLD_START,)
-        arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
-        arrays |= self._statistics(model, parameters, ctx)
-        return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)
+            columns.check_feature_names(model, ctx.data.features)
 
-    def _statistics(self, model: Any, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
-        """Returns what the silo sends for the scalers of a trained model. They count by examples with any weights."""
-        factor = self.num_examples(ctx) / ctx._weight if ctx._weight and len(state.parts(model)) > 1 else 1.0
-        ctx._progress.remarks += tuple(scalers.note_round(model, parameters, ctx.round, self._state))
-        sent = scalers.contributions(model, parameters, ctx.round, self._state, factor)
+        if not ctx.data.features and columns.has_named_columns(model, self._examples.as_returned(ctx)):
+            ctx._progress.remarks += (columns.BY_POSITION,)
+        ctx._progress.columns = () if ctx.data.features else columns.get_recorded_columns(model)
+        fitted = fitted_state.final_step(model)  # not `predictor`, if `train` has returned a new model
+        if fitted_state.has_decaying_rate(fitted):
+            self._state[SGD_STEPS] = np.asarray(fitted.t_)
+        if missing_classes.had_one_class(predictor):
+            ctx._progress.remarks += (ONE_CLASS,)
+        if lacks_warm_start(predictor):
+            ctx._progress.remarks += (COLD_START,)
+        arrays = {name: array for name, array in fitted_state.get_arrays(model).items() if name in parameters}
+        arrays |= self._collect_statistics(model, parameters, ctx)
+        return Update({name: _reshape_like(array, parameters[name]) for name, array in arrays.items()}, metrics)
+
+    def _collect_statistics(self, model: Any, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
+        """Returns the buffers that the silo sends for the scalers of a trained model."""
+        # The server multiplies by the silo's weight. This factor turns any such weight into the number of examples.
+        has_preprocessing = len(fitted_state.list_steps(model)) > 1
+        factor = self.num_examples(ctx) / ctx._weight if ctx._weight and has_preprocessing else 1.0
+        ctx._progress.remarks += tuple(scalers.record_round(model, parameters, ctx.round, self._state))
+        buffers = scalers.compute_contributions(model, parameters, ctx.round, self._state, factor)
         if self._pool_scalers:
-            ctx._progress.remarks += tuple(scalers.remarks(model, ctx._local_parameters))
+            ctx._progress.remarks += tuple(scalers.report_unpooled(model, ctx._local_parameters))
         if ctx.round == ctx.rounds:
-            ctx._progress.remarks += tuple(scalers.last_remarks(model, parameters, self._state))
-        return sent
+            ctx._progress.remarks += tuple(scalers.report_unconverged(model, parameters, self._state))
+        return buffers
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
         """Raises ReturnError if the model was fitted to other classes than the job's. Its weights would then belong to
         others too. ``error``: what scikit-learn raised."""
-        last = state.parts(model)[-1][1]
+        predictor = fitted_state.final_step(model)
         classes = self._estimators.classes
-        found = getattr(last, "classes_", None)
-        if classes is None or not isinstance(found, np.ndarray) or np.array_equal(found, np.unique(classes)):
+        labels = getattr(predictor, "classes_", None)
+        if classes is None or not isinstance(labels, np.ndarray) or np.array_equal(labels, np.unique(classes)):
             return
-        if not set(found.tolist()) <= set(classes.tolist()):
+        if not set(labels.tolist()) <= set(classes.tolist()):
             remedy = "list the labels of all silos in `classes` of umbel.sklearn.federate"
-        elif hasattr(last, "partial_fit"):
+        elif hasattr(predictor, "partial_fit"):
             remedy = "if some are missing here, call `partial_fit` with `classes` instead of `fit`"
         else:
             remedy = "a silo may lack classes if it fits the linear classifier that `train` gets, such as LinearSVC"
         raise ReturnError(
-            f"this silo's labels are {_listed(found)}, and the model's classes {_listed(classes)}; {remedy}"
+            f"this silo's labels are {_abbreviate(labels)}, and the model's classes {_abbreviate(classes)}; {remedy}"
         ) from error
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        model = self._loaded(parameters, ctx)
-        scalers.load(model, parameters)
+        model = self._load_model(parameters, ctx)
+        scalers.prepare_for_prediction(model, parameters)
         if not ctx.data.features:
-            columns.watch(model, columns.PREDICTING)
-        measured = self._evaluate(model, batches, ctx)
-        ctx._progress.columns = () if ctx.data.features else columns.seen(model)
-        return measured
+            columns.record_input_columns(model, columns.PREDICT_METHODS)
+        metrics = self._evaluate(model, batches, ctx)
+        ctx._progress.columns = () if ctx.data.features else columns.get_recorded_columns(model)
+        return metrics
 
-    def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
-        model = self._estimators.allocated(ctx)
-        state.load(model, parameters)
+    def _load_model(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
+        model = self._estimators.allocate(ctx)
+        fitted_state.set_arrays(model, parameters)
+        # These would compare the silo's data with the dummy data on which the arrays were allocated.
         warnings.filterwarnings("ignore", "X has feature names, but|X does not have valid feature names")
         return model
 
 
-def _shaped(array: Any, like: Any) -> Any:
+def _reshape_like(array: Any, like: Any) -> Any:
     """Returns the weights in the model's shape. One column of targets gives them another dimension."""
     if array.size == like.size:
         return array.reshape(like.shape)
@@ -304,7 +309,7 @@ def _shaped(array: Any, like: Any) -> Any:
     return array
 
 
-def _listed(classes: Any) -> str:
+def _abbreviate(classes: Any) -> str:
     """Returns the first classes, as a text of bounded length."""
     shown = [str(value)[:20] for value in classes[:10]]
     return ", ".join(shown) + (" …" if len(classes) > 10 else "")

@@ -1,6 +1,6 @@
 """Makes an estimator know the declared names of its columns, so that scikit-learn itself refuses any other order.
 
-Without a declaration, it notes the names that the estimator gets, for `umbel.core.columns` to compare. Those of the
+Without a declaration, it records the names that the estimator gets, for `umbel.core.columns` to compare. Those of the
 silo's table would not do, since `train` may select or order its columns.
 """
 
@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 from sklearn.preprocessing import FunctionTransformer
 
-from umbel.frameworks.sklearn.fitted_state import parts
+from umbel.frameworks.sklearn.fitted_state import first_step, list_steps
 from umbel.sdk.api import Unsupported
 from umbel.sdk.data_names import DataMismatch, is_frame, listed
 from umbel.sdk.reported_metrics import Remark
@@ -25,15 +25,15 @@ BY_POSITION = Remark(
     "the data has named columns, but the job declares none, so the silos' columns are matched by position, and not "
     "every difference between them is found; list them in spec.data.features",
 )
-FITTING = ("fit", "partial_fit", "fit_transform", "transform")
-PREDICTING = ("predict", "predict_proba", "predict_log_proba", "decision_function", "transform")
-SEEN = "_umbel_columns"  # the attribute of a first step that has got a DataFrame
-MOST_BYTES = 32 * 1024  # of all names as JSON; half of what an update's header may have
+FIT_METHODS = ("fit", "partial_fit", "fit_transform", "transform")
+PREDICT_METHODS = ("predict", "predict_proba", "predict_log_proba", "decision_function", "transform")
+RECORDED = "_umbel_columns"  # the attribute of a first step that has got a DataFrame
+MAX_BYTES = 32 * 1024  # of all names as JSON; half of what an update's header may have
 
 
-def name(model: Any, features: Sequence[str]) -> None:
+def set_feature_names(model: Any, features: Sequence[str]) -> None:
     """Names the inputs of a model whose arrays exist. A first step that was fitted before keeps its own names."""
-    first = parts(model)[0][1]
+    first = first_step(model)
     if features and getattr(first, "n_features_in_", None) == len(features) and not hasattr(first, "feature_names_in_"):
         first.feature_names_in_ = np.array(features, dtype=object)
 
@@ -52,59 +52,63 @@ def check_classes(classes: Any, declared: Sequence[str]) -> None:
         )
 
 
-def check(model: Any, features: Sequence[str]) -> None:
+def check_feature_names(model: Any, features: Sequence[str]) -> None:
     """Raises DataMismatch if a trained model got other columns than the declared ones. `fit` accepts any."""
-    first = parts(model)[0][1]
-    found = list(vars(first).get("feature_names_in_", features))
-    if features and found != list(features):
+    first = first_step(model)
+    fitted_names = list(vars(first).get("feature_names_in_", features))
+    if features and fitted_names != list(features):
         raise DataMismatch(
-            f"spec.data.features: the model was fitted to the columns {listed(found)}, and the job declares "
+            f"spec.data.features: the model was fitted to the columns {listed(fitted_names)}, and the job declares "
             f"{listed(features)}; give it ctx.data.select_features(table)"
         )
 
 
-def watch(model: Any, methods: Sequence[str]) -> None:
-    """Makes the first step note the columns that it gets. `partial_fit` and `transform` would keep no names."""
+def record_input_columns(model: Any, methods: Sequence[str]) -> None:
+    """Makes the first step record the columns that it gets. `partial_fit` and `transform` would keep no names."""
     first = _positional_step(model)
     for method in methods:
         if hasattr(first, method):
-            noting: Any = partial(_note, first, method, vars(first).get(method))  # a bound method might not unpickle
-            noting.__signature__ = inspect.signature(getattr(first, method))  # scikit-learn looks for `sample_weight`
-            noting.__name__ = method  # by which its scorers tell probabilities from classes
-            setattr(first, method, noting)
+            # A partial, because a bound method might not unpickle.
+            wrapper: Any = partial(_note, first, method, vars(first).get(method))
+            wrapper.__signature__ = inspect.signature(getattr(first, method))  # scikit-learn looks for `sample_weight`
+            wrapper.__name__ = method  # by which its scorers tell probabilities from classes
+            setattr(first, method, wrapper)
 
 
-def _note(step: Any, method: str, replaced: Any, X: Any, *arguments: Any, **options: Any) -> Any:
+def _note(step: Any, method: str, earlier_patch: Any, X: Any, *arguments: Any, **options: Any) -> Any:
+    """Records the columns of ``X``. Then calls the method, or an ``earlier_patch`` of it such as that of `scalers`."""
     if is_frame(X):
         names = list(X.columns)
-        before = getattr(step, SEEN, [])
-        if names != before and set(names) == set(before):
+        before = getattr(step, RECORDED, [])
+        if names != before and set(names) == set(before):  # the same columns in another order
             raise DataMismatch(f"the model got {listed(before)} and then {listed(names)}; list spec.data.features")
-        setattr(step, SEEN, names)
-    return (replaced or partial(getattr(type(step), method), step))(X, *arguments, **options)
+        setattr(step, RECORDED, names)
+    wrapped = earlier_patch or partial(getattr(type(step), method), step)
+    return wrapped(X, *arguments, **options)
 
 
-def seen(model: Any) -> tuple[str, ...]:
-    """Returns the names of the columns that a watched model has got, or a new one that `train` has fitted. There are
+def get_recorded_columns(model: Any) -> tuple[str, ...]:
+    """Returns the recorded names of the columns, or those of a new model that `train` has fitted. There are
     none unless they are all text, as in scikit-learn, and fit into an update's header."""
     first = _positional_step(model)
-    names = list(getattr(first, SEEN, getattr(first, "feature_names_in_", ())))
-    if not all(isinstance(name, str) for name in names) or len(json.dumps(names)) > MOST_BYTES:
+    names = list(getattr(first, RECORDED, getattr(first, "feature_names_in_", ())))
+    if not all(isinstance(name, str) for name in names) or len(json.dumps(names)) > MAX_BYTES:
         return ()
+    # A name from a badly decoded file may have surrogates, which UTF-8 cannot hold.
     return tuple(name.encode(errors="replace").decode() for name in names)
 
 
 def _positional_step(model: Any) -> Any:
     """Returns the first step if it takes its columns by position, and None if it may select them by name."""
-    (_, first), *later = parts(model)
+    (_, first), *later = list_steps(model)
     packages = ("sklearn.preprocessing.", "sklearn.impute.") if later else ("sklearn.",)
     return first if type(first).__module__.startswith(packages) and not isinstance(first, FunctionTransformer) else None
 
 
-def are_named(model: Any, batches: Any) -> bool:
+def has_named_columns(model: Any, batches: Any) -> bool:
     """Whether the training data has a DataFrame for inputs, or the model has just been fitted to one."""
     while type(batches) in (list, tuple) and batches:
         batches = batches[0]
-    first = parts(model)[0][1]
+    first = first_step(model)
     selects_by_name = hasattr(first, "feature_names_in_") and type(first).__name__ == "FrozenEstimator"
     return not selects_by_name and (is_frame(batches) or "feature_names_in_" in vars(first))

@@ -14,15 +14,14 @@ from sklearn.neural_network import MLPClassifier, MLPRegressor
 
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.inferred.unsaved_values import noticing
-from umbel.frameworks.sklearn import columns
-from umbel.frameworks.sklearn import fitted_state as state
+from umbel.frameworks.sklearn import columns, fitted_state
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.local_solver import SolverCheck, SolverSettings
 from umbel.sdk.reported_metrics import Remark
 
 
-def starts_cold(estimator: Any) -> bool:
+def lacks_warm_start(estimator: Any) -> bool:
     """Whether this is an estimator of scikit-learn's own that cannot continue from given weights."""
     if not type(estimator).__module__.startswith("sklearn.") or hasattr(estimator, "partial_fit"):
         return False
@@ -42,7 +41,7 @@ def check_solver(estimator: Any, ctx: Context) -> None:
     SolverCheck(ctx).observe(settings)
 
 
-def noticing_restarts(estimator: Any, knows_round: bool, ctx: Context) -> AbstractContextManager[None]:
+def warn_of_schedule_resets(estimator: Any, knows_round: bool, ctx: Context) -> AbstractContextManager[None]:
     """Applies to one call of `train`, and names the schedules that the next round's new estimator will lack.
 
     ``knows_round``: `train` takes the context, so it can set the estimator up for each round.
@@ -52,11 +51,13 @@ def noticing_restarts(estimator: Any, knows_round: bool, ctx: Context) -> Abstra
         text = f"learning_rate={estimator.learning_rate!r} begins again in each round; to lower the rate over all "
         ctx._progress.remarks += (Remark("schedule", text + "rounds, compute learning_rate_init from ctx.round"),)
 
-    def read() -> dict[str, str]:
+    def read_hyperparameters() -> dict[str, str]:
         settings = estimator.get_params() if hasattr(estimator, "get_params") and not knows_round else {}
         return {name: repr(value) for name, value in settings.items() if isinstance(value, float)}
 
-    return noticing(read, "the next round's estimator lacks", "set it before each fit, from ctx.round", ctx)
+    # A hyperparameter that differs after the call is a schedule that `train` has written by hand.
+    remedy = "set it before each fit, from ctx.round"
+    return noticing(read_hyperparameters, "the next round's estimator lacks", remedy, ctx)
 
 
 class Estimators:
@@ -71,9 +72,9 @@ class Estimators:
         self.classes = None if classes is None else np.asarray(classes)
         if self.classes is not None and self.classes.ndim != 1:
             raise TypeError(f"classes={classes!r}: list the labels, as in classes=[0, 1]")
-        self._targets = () if outputs in (None, 1) else (outputs,)
+        self._target_shape = () if outputs in (None, 1) else (outputs,)
 
-    def allocated(self, ctx: Context) -> Any:
+    def allocate(self, ctx: Context) -> Any:
         """Returns a new estimator whose arrays exist. scikit-learn creates them only when the estimator is fitted."""
         features = self._features or len(ctx.data.features)
         if not features:
@@ -81,41 +82,43 @@ class Estimators:
         columns.check_classes(self.classes, ctx.data.classes)
         is_estimator = hasattr(self._source, "get_params") and not isinstance(self._source, type)
         model = clone(self._source) if is_estimator else build(self._source, ctx)
-        _, last = state.parts(model)[-1]
-        state.check_kind(last)
-        state.indicate_all_features(model)
-        needs_fit = getattr(last, "early_stopping", False) or getattr(last, "class_weight", None) == "balanced"
-        if last is model and hasattr(last, "partial_fit") and not needs_fit:
-            self._begin(model, features)
+        predictor = fitted_state.final_step(model)
+        fitted_state.refuse_clustering(predictor)
+        fitted_state.indicate_all_features(model)
+        # One call of `partial_fit` is cheapest, but it refuses these two settings, and a pipeline has none.
+        is_balanced = getattr(predictor, "class_weight", None) == "balanced"
+        needs_fit = getattr(predictor, "early_stopping", False) or is_balanced
+        if predictor is model and hasattr(predictor, "partial_fit") and not needs_fit:
+            self._partial_fit_zeros(model, features)
         else:
             self._fit_noise(model, features)
-        if hasattr(last, "get_params") and "warm_start" in last.get_params():
-            last.set_params(warm_start=True)  # `fit` then continues from the received weights
-        state.forget_training(last)
-        columns.name(model, ctx.data.features)
+        if hasattr(predictor, "get_params") and "warm_start" in predictor.get_params():
+            predictor.set_params(warm_start=True)  # `fit` then continues from the received weights
+        fitted_state.forget_training(predictor)
+        columns.set_feature_names(model, ctx.data.features)
         return model
 
-    def _begin(self, model: Any, features: int) -> None:
+    def _partial_fit_zeros(self, model: Any, features: int) -> None:
         if self.classes is None:
-            model.partial_fit(np.zeros((1, features), self._dtype), np.zeros((1, *self._targets)))
+            model.partial_fit(np.zeros((1, features), self._dtype), np.zeros((1, *self._target_shape)))
         else:
             inputs = np.zeros((len(self.classes), features), self._dtype)
             model.partial_fit(inputs, self.classes, classes=self.classes)
 
     def _fit_noise(self, model: Any, features: int) -> None:
         """Fits the model to noise, with ten examples of every class. Only the shape of the result matters."""
-        kinds = 1 if self.classes is None else len(self.classes)
-        draw = np.random.default_rng(0)
-        noise = draw.normal(size=(10 * kinds, features)).astype(self._dtype)
-        positive = draw.uniform(1, 2, size=(10, *self._targets))  # some regressors take no others
+        num_classes = 1 if self.classes is None else len(self.classes)
+        generator = np.random.default_rng(0)
+        noise = generator.normal(size=(10 * num_classes, features)).astype(self._dtype)
+        positive = generator.uniform(1, 2, size=(10, *self._target_shape))  # as a Gamma regression needs
         targets = positive if self.classes is None else np.tile(self.classes, 10)
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            learning = state.unfitted_part(model)
+            unfitted_steps = fitted_state.drop_fitted_steps(model)
             try:
                 model.fit(noise, targets)
             except Exception:  # the pipeline begins with texts or named columns instead of numbers
-                state.check_scalers(learning)
-                learning.fit(noise, targets)
+                fitted_state.check_scalers(unfitted_steps)
+                unfitted_steps.fit(noise, targets)
             else:
-                state.check_nested(model)
+                fitted_state.refuse_nested_scalers(model)

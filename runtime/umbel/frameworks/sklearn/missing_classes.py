@@ -16,7 +16,7 @@ from sklearn.base import clone
 from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
 from sklearn.svm import LinearSVC
 
-from umbel.frameworks.sklearn.fitted_state import averages
+from umbel.frameworks.sklearn.fitted_state import uses_averaged_sgd
 
 SOFTMAX = (linear_model.LogisticRegression, LinearDiscriminantAnalysis)
 ONE_VS_REST = (
@@ -26,39 +26,41 @@ ONE_VS_REST = (
     linear_model.RidgeClassifierCV,
     LinearSVC,
 )
-SINGLE = "_umbel_single_class"  # the attribute of a classifier whose `fit` had nothing to learn
+SINGLE_CLASS = "_umbel_single_class"  # the attribute of a classifier whose `fit` had nothing to learn
 
 
-def tolerate(classifier: Any) -> None:
+def patch_fit(classifier: Any) -> None:
     """Replaces the `fit` of a classifier that has the received weights. Other kinds of estimators stay as they are."""
-    if isinstance(classifier, SOFTMAX + ONE_VS_REST) and not averages(classifier):
+    if isinstance(classifier, SOFTMAX + ONE_VS_REST) and not uses_averaged_sgd(classifier):
         classifier.fit = partial(_fit, classifier)
 
 
 def had_one_class(classifier: Any) -> bool:
-    return SINGLE in vars(classifier)
+    return SINGLE_CLASS in vars(classifier)
 
 
 def _fit(classifier: Any, X: Any, y: Any, *arguments: Any, **options: Any) -> Any:
-    """The arguments have scikit-learn's names, because a script may give them by name."""
+    """Trains the rows of the classes in ``y``. The arguments have scikit-learn's names, which a script may use."""
     labels = np.unique(y)
+    # Multi-label targets, all classes, and unknown labels are left to scikit-learn.
     if np.squeeze(y).ndim > 1 or not set(labels.tolist()) < set(classifier.classes_.tolist()):
         return type(classifier).fit(classifier, X, y, *arguments, **options)
     if len(labels) < 2:
-        setattr(classifier, SINGLE, True)
+        setattr(classifier, SINGLE_CLASS, True)
         return classifier
     present = np.isin(classifier.classes_, labels)
     softmax = isinstance(classifier, SOFTMAX)
-    weights = _weights(classifier)
+    weights = _get_weights(classifier)
     received = weights[present]
     # A model of two classes has one row: the difference of two softmax rows, or one class against the other.
+    # The softmax rows 1 and 5 become 4. If that is trained to 6, they become −3 and 3, and with their old mean 0 and 6.
     to_one_row = 1 if softmax else 0.5
     smaller = clone(classifier)
     by_class = getattr(smaller, "class_weight", None)
     if isinstance(by_class, dict):  # it must not name a missing class
         smaller.class_weight = {label: by_class.get(label, 1.0) for label in labels.tolist()}
     _set_weights(smaller, np.diff(received, axis=0) * to_one_row if len(labels) == 2 else received, classifier)
-    trained = _weights(smaller.fit(X, y, *arguments, **options))
+    trained = _get_weights(smaller.fit(X, y, *arguments, **options))
     if len(labels) == 2:
         trained = np.vstack([-trained, trained]) / (2 * to_one_row)
     if softmax:  # a common shift of the rows changes nothing here, but would against the missing classes
@@ -70,7 +72,7 @@ def _fit(classifier: Any, X: Any, y: Any, *arguments: Any, **options: Any) -> An
     return classifier
 
 
-def _weights(classifier: Any) -> Any:
+def _get_weights(classifier: Any) -> Any:
     """Returns a row for each class: its coefficients, and then its intercept."""
     coefficients = np.atleast_2d(classifier.coef_)
     return np.column_stack([coefficients, np.broadcast_to(classifier.intercept_, len(coefficients))])

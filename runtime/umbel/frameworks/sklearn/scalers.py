@@ -2,6 +2,8 @@
 
 While a silo trains, a scaler's `fit` only collects `statistics`. In the first round the scaler uses the silo's own.
 From the second on, it uses those that the silos have sent, which are the same everywhere.
+
+They are sent as one more buffer of the model. Its row 0 counts the rounds, and ``buffer[1:]`` has the statistics.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.frameworks.sklearn import fitted_state as state
+from umbel.frameworks.sklearn.fitted_state import FREEZE_REMEDY, iter_scaler_arrays, list_steps
 from umbel.frameworks.sklearn.statistics import Extremes, Floats, Moments, Statistics, statistics_for
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
@@ -25,23 +27,23 @@ COLLECTED = "_umbel_statistics"  # the attribute of a scaler that collects them
 NOT_POOLED = "or write federate(…, pool_scalers=False) to combine the silos' own values like any other buffer"
 
 
-def initial(model: Any) -> dict[str, Floats]:
+def create_buffers(model: Any) -> dict[str, Floats]:
     """Returns the empty statistics of each scaler that can be pooled, by their names in the model."""
     return {
-        prefix + BUFFER: np.zeros((1 + statistics.height, step.n_features_in_))
-        for prefix, step, statistics in _poolable(model)
+        prefix + BUFFER: np.zeros((1 + statistics.num_rows, step.n_features_in_))
+        for prefix, step, statistics in _poolable_steps(model)
     }
 
 
-def load(model: Any, parameters: Mapping[str, Any]) -> None:
+def prepare_for_prediction(model: Any, parameters: Mapping[str, Any]) -> None:
     """Corrects the scalers of a model that was loaded for predictions.
 
     From the second round on, their arrays are those with which the weights were trained. After the first, they are only
     the means of the silos' own. Warns if the job ended, for example by `stopWhen`, while a range was still growing.
     """
-    for prefix, step, statistics in _poolable(model):
+    for prefix, step, statistics in _poolable_steps(model):
         buffer = parameters.get(prefix + BUFFER)
-        if buffer is not None and _rounds(buffer) == 1:
+        if buffer is not None and _rounds_seen(buffer) == 1:
             _set_scale(step, statistics, buffer[1:])
         if buffer is not None and isinstance(statistics, Extremes) and statistics.has_grown(buffer[1:]):
             warnings.warn(
@@ -51,16 +53,16 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
             )
 
 
-def check(model: Any, ctx: Context) -> None:
+def check_poolable(model: Any, ctx: Context) -> None:
     """Raises Unsupported if a step of a loaded model is about to learn values that cannot be the pooled data's."""
-    for prefix, step in state.parts(model)[:-1]:
-        arrays = dict(state.of_scaler(step))
+    for prefix, step in list_steps(model)[:-1]:
+        arrays = dict(iter_scaler_arrays(step))
         private = any(matches(prefix + name, ctx._local_parameters) for name in arrays)
-        given = any(np.any(array) for array in arrays.values())
-        if not arrays or private or given or getattr(step, "strategy", "") == "constant":
+        already_set = any(np.any(array) for array in arrays.values())
+        if not arrays or private or already_set or getattr(step, "strategy", "") == "constant":
             continue
         statistics = statistics_for(step)
-        remedy = state.FITTED
+        remedy = FREEZE_REMEDY
         if statistics is None:
             fault = "cannot get the values of the pooled data, which follow from no sums"
             remedy = f"use StandardScaler or an imputer of means, or {remedy}"
@@ -74,146 +76,150 @@ def check(model: Any, ctx: Context) -> None:
         raise Unsupported(f"{type(step).__name__} {fault}; {remedy}, {NOT_POOLED}")
 
 
-def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
+def prepare_for_training(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
     """Makes the scalers of a loaded model collect statistics. ``private``: patterns of names that stay in the silo.
 
     A scale that has no statistics is left alone: it is private, or was given with the initial model.
     """
-    for prefix, step, statistics in _poolable(model):
+    for prefix, step, statistics in _poolable_steps(model):
         received = parameters.get(prefix + BUFFER)
-        arrays = dict(state.of_scaler(step))
+        arrays = dict(iter_scaler_arrays(step))
         if received is None or any(matches(prefix + name, private) for name in arrays):
             continue
-        if _rounds(received):
+        if _rounds_seen(received):
             _set_scale(step, statistics, received[1:])
         elif any(np.any(array) for array in arrays.values()):
             continue
         if _is_inherited(received, round_):
             continue
         setattr(step, COLLECTED, statistics)
-        step.fit = partial(_collect, step, bool(_rounds(received)))
+        step.fit = partial(_collect, step, bool(_rounds_seen(received)))
         step.partial_fit = step.fit
         step.fit_transform = partial(_collect_and_transform, step)
 
 
-def contributions(
-    model: Any, parameters: Mapping[str, Any], round_: int, kept: dict[str, Any], factor: float
+def compute_contributions(
+    model: Any, parameters: Mapping[str, Any], round_: int, silo_state: dict[str, Any], factor: float
 ) -> dict[str, Floats]:
     """Returns the statistics that a silo sends after its training, by their names in the model.
 
-    ``kept``: the silo's state. It keeps what each scaler has seen last, which also counts in later rounds in which
+    ``silo_state`` keeps what each scaler has seen last, which also counts in later rounds in which
     `train` does not fit that scaler. ``factor``: as in `Statistics.contribution`.
     """
-    found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
-    found |= {name: np.zeros_like(array) for name, array in found.items() if _is_inherited(array, round_)}
-    outdated = _after_growing_range(model, parameters)
-    for position, (prefix, step, _) in enumerate(_poolable(model)):
+    buffers = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
+    buffers |= {name: np.zeros_like(array) for name, array in buffers.items() if _is_inherited(array, round_)}
+    outdated = _find_outdated_steps(model, parameters)
+    for position, (prefix, step, _) in enumerate(_poolable_steps(model)):
+        name = prefix + BUFFER
         statistics: Statistics | None = getattr(step, COLLECTED, None)
         if statistics is not None and statistics.examples:
-            kept[prefix + BUFFER] = statistics.observed()
-        if statistics is not None and prefix + BUFFER in kept:
-            received = found[prefix + BUFFER]
-            rounds = _rounds(received)
-            # What a step has seen before the steps in front of it were agreed on is forgotten.
-            counted = 0 if prefix in outdated else max(0, rounds - position)
-            rows = statistics.contribution(kept[prefix + BUFFER], received[1:], counted, factor)
-            found[prefix + BUFFER] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
-    return found
+            silo_state[name] = statistics.summarize()
+        if statistics is not None and name in silo_state:
+            received = buffers[name]
+            rounds = _rounds_seen(received)
+            # In round 1, a scaler behind an imputer sees gaps filled with the silo's own means, so that round is
+            # dropped from its running mean. Each step in front of it costs one such round.
+            valid_rounds = 0 if prefix in outdated else max(0, rounds - position)
+            rows = statistics.contribution(silo_state[name], received[1:], valid_rounds, factor)
+            buffers[name] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
+    return buffers
 
 
-def note_round(model: Any, parameters: Mapping[str, Any], round_: int, kept: dict[str, Any]) -> list[Remark]:
+def record_round(model: Any, parameters: Mapping[str, Any], round_: int, silo_state: dict[str, Any]) -> list[Remark]:
     """Records that the silo trains in this round. Returns a notice for each running mean of which it missed a round."""
-    found = []
-    for prefix, step, _ in _poolable(model):
+    remarks = []
+    for prefix, step, _ in _poolable_steps(model):
         name = prefix + BUFFER
         if not isinstance(getattr(step, COLLECTED, None), Moments):
             continue
-        in_turn = name in kept and kept.get(f"{name}/round", round_ - 1) == round_ - 1
-        if _rounds(parameters[name]) and not in_turn:
+        was_in_last_round = name in silo_state and silo_state.get(f"{name}/round", round_ - 1) == round_ - 1
+        if _rounds_seen(parameters[name]) and not was_in_last_round:
             text = (
                 f"{type(step).__name__} weights the silos by how often they send statistics, and this one has not done "
                 "so once in every round, so its values can be far from the pooled data's"
             )
-            found.append(Remark(f"{prefix} uneven", f"{text}; {state.FITTED}"))
-        kept[f"{name}/round"] = np.array(round_)
-    return found
+            remarks.append(Remark(f"{prefix} uneven", f"{text}; {FREEZE_REMEDY}"))
+        silo_state[f"{name}/round"] = np.array(round_)
+    return remarks
 
 
-def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
+def report_unpooled(model: Any, private: Sequence[str]) -> Iterator[Remark]:
     """Yields a notice for each step of a trained model whose arrays are only the mean of the silos' own."""
-    for prefix, step in state.parts(model)[:-1]:
-        shared = [name for name, _ in state.of_scaler(step) if not matches(prefix + name, private)]
+    for prefix, step in list_steps(model)[:-1]:
+        shared = [name for name, _ in iter_scaler_arrays(step) if not matches(prefix + name, private)]
         if not shared or COLLECTED in vars(step) or getattr(step, "strategy", "") == "constant":
             continue
-        remedy = "train the pipeline that `train` gets" if statistics_for(step) else state.FITTED
+        remedy = "train the pipeline that `train` gets" if statistics_for(step) else FREEZE_REMEDY
         text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"
         yield Remark(f"{prefix} mean", f"{text}; {remedy}")
 
 
-def last_remarks(model: Any, parameters: Mapping[str, Any], kept: Mapping[str, Any]) -> Iterator[Remark]:
+def report_unconverged(model: Any, parameters: Mapping[str, Any], silo_state: Mapping[str, Any]) -> Iterator[Remark]:
     """Yields a notice for each scaler that does not have the pooled data's scale in the job's last round."""
-    outdated = _after_growing_range(model, parameters)
-    for prefix, step, _ in _poolable(model):
+    outdated = _find_outdated_steps(model, parameters)
+    for prefix, step, _ in _poolable_steps(model):
         statistics = getattr(step, COLLECTED, None)
         name = prefix + BUFFER
         if statistics is not None and prefix in outdated:
             text = f"{type(step).__name__} follows a step whose scale was still changing in the last round"
             yield Remark(f"{prefix} outdated", f"{text}; raise spec.rounds.total")
-        if not (isinstance(statistics, Extremes) and name in kept):
+        if not (isinstance(statistics, Extremes) and name in silo_state):
             continue
-        if statistics.is_beyond(kept[name], parameters[name][1:]):
+        if statistics.exceeds_range(silo_state[name], parameters[name][1:]):
             text = f"{type(step).__name__} has not reached the range of the pooled data by the last round"
             yield Remark(f"{prefix} range", f"{text}; raise spec.rounds.total")
 
 
-def _after_growing_range(model: Any, parameters: Mapping[str, Any]) -> set[str]:
+def _find_outdated_steps(model: Any, parameters: Mapping[str, Any]) -> set[str]:
     """Returns the prefixes of the steps whose inputs differ from the last round's because a range in front has grown.
 
     The change reaches one more step in each round. ``parameters`` has the scales that the last round has used.
     """
-    found = set()
-    after_range = False
-    changed = False
-    for prefix, step, _ in _poolable(model):
-        if changed:
-            found.add(prefix)
+    outdated = set()
+    has_passed_range_scaler = False
+    inputs_changed = False
+    for prefix, step, _ in _poolable_steps(model):
+        if inputs_changed:
+            outdated.add(prefix)
         statistics = getattr(step, COLLECTED, None)
-        after_range |= isinstance(statistics, Extremes)
-        for name, array in state.of_scaler(step) if after_range and statistics else ():
-            changed |= not np.allclose(array, parameters[prefix + name], rtol=1e-6, atol=1e-12)
-    return found
+        has_passed_range_scaler |= isinstance(statistics, Extremes)
+        if has_passed_range_scaler and statistics:
+            for name, array in iter_scaler_arrays(step):
+                inputs_changed |= not np.allclose(array, parameters[prefix + name], rtol=1e-6, atol=1e-12)
+    return outdated
 
 
-def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
+def _poolable_steps(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
     """Yields the prefix of the names, the step, and new statistics for it."""
-    for prefix, step in state.parts(model)[:-1]:
+    for prefix, step in list_steps(model)[:-1]:
         statistics = statistics_for(step)
         if statistics is not None:
             yield prefix, step, statistics
 
 
-def _rounds(buffer: Floats) -> int:
+def _rounds_seen(buffer: Floats) -> int:
     return round(float(buffer[0, 0]))
 
 
 def _is_inherited(buffer: Floats, round_: int) -> bool:
     """Whether the statistics are from more rounds than this job has had, and so came with its initial model. The silos
     then keep that model's scale, and clear the statistics, so that it is left alone in later rounds too."""
-    return 0 < round_ <= _rounds(buffer)
+    return 0 < round_ <= _rounds_seen(buffer)
 
 
 def _set_scale(step: Any, statistics: Statistics, rows: Floats) -> None:
-    arrays = statistics.arrays(step, rows)
-    for name, array in list(state.of_scaler(step)):
+    arrays = statistics.compute_scale(step, rows)
+    for name, array in list(iter_scaler_arrays(step)):
         setattr(step, name, arrays[name].astype(array.dtype))
 
 
-def _collect(step: Any, agreed: bool, inputs: Any, y: Any = None, **options: Any) -> Any:
+def _collect(step: Any, has_pooled_scale: bool, inputs: Any, y: Any = None, **options: Any) -> Any:
+    """Stands in for a scaler's `fit`. Until there is a pooled scale, it sets that of the silo's inputs so far."""
     statistics: Statistics = getattr(step, COLLECTED)
     statistics.observe(inputs, **options)
-    if not agreed:
-        nothing = np.zeros((statistics.height, step.n_features_in_))
-        _set_scale(step, statistics, statistics.contribution(statistics.observed(), nothing, 0))
+    if not has_pooled_scale:
+        empty_rows = np.zeros((statistics.num_rows, step.n_features_in_))
+        _set_scale(step, statistics, statistics.contribution(statistics.summarize(), empty_rows, rounds=0))
     return step
 
 

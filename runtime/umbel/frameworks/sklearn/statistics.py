@@ -24,10 +24,10 @@ ROUNDING = 16 * np.finfo(np.float64).eps  # the relative error of a difference o
 class Statistics(ABC):
     """One silo's statistics for one scaler in one round. The methods' ``rows`` are the buffer without its first row."""
 
-    height: int  # the number of those rows
+    num_rows: int
 
-    def __init__(self, measuring: Any) -> None:
-        self._measuring = measuring  # a scaler that sees all of the round's inputs
+    def __init__(self, local_scaler: Any) -> None:
+        self._measuring = local_scaler  # it sees all of the round's inputs, and transforms none
         self.examples = 0
 
     def observe(self, inputs: Any, **options: Any) -> None:
@@ -36,16 +36,22 @@ class Statistics(ABC):
         self.examples += inputs.shape[0] if hasattr(inputs, "shape") else len(inputs)
 
     @abstractmethod
-    def observed(self) -> Floats:
+    def summarize(self) -> Floats:
         """Returns what `contribution` needs to know of the observed inputs."""
 
     @abstractmethod
-    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
-        """Returns the rows that this silo sends. ``own``: from `observed`. ``rows``: the received ones, which stand for
-        so many ``rounds``. ``factor``: the silo's number of examples, divided by its weight in the server's mean."""
+    def contribution(self, local: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+        """Returns the rows that this silo sends.
+
+        Args:
+            local: The result of `summarize`.
+            rows: The received rows.
+            rounds: The number of rounds that they stand for.
+            factor: The silo's number of examples, divided by its weight in the server's mean.
+        """
 
     @abstractmethod
-    def arrays(self, step: Any, rows: Floats) -> dict[str, Floats]:
+    def compute_scale(self, step: Any, rows: Floats) -> dict[str, Floats]:
         """Returns the scaler's arrays by attribute."""
 
 
@@ -56,26 +62,27 @@ class Moments(Statistics):
     variance. They are running means over the rounds, so a silo that has missed the first round still counts.
     """
 
-    height = 4
+    num_rows = 4
 
     def __init__(self, variances: bool) -> None:
         super().__init__(StandardScaler(with_mean=False))
         self._variances = variances  # an imputer needs none, so they stay in the silo
 
-    def observed(self) -> Floats:
-        mean, variance = (
-            np.nan_to_num(moment).astype(np.float64) for moment in (self._measuring.mean_, self._measuring.var_)
-        )
+    def summarize(self) -> Floats:
+        mean = np.nan_to_num(self._measuring.mean_).astype(np.float64)
+        variance = np.nan_to_num(self._measuring.var_).astype(np.float64)
         share = self._measuring.n_samples_seen_ / self.examples
-        own: Floats = np.array([np.ones_like(mean), mean, mean**2 * self._variances, variance * self._variances])
-        own *= share
-        return own
+        local: Floats = np.array([np.ones_like(mean), mean, mean**2 * self._variances, variance * self._variances])
+        local *= share
+        return local
 
-    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
-        running: Floats = rows + (own * factor - rows) / (rounds + 1) if rounds else own * factor
+    def contribution(self, local: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+        running: Floats = rows + (local * factor - rows) / (rounds + 1) if rounds else local * factor
         return running
 
-    def arrays(self, step: Any, rows: Floats) -> dict[str, Floats]:
+    def compute_scale(self, step: Any, rows: Floats) -> dict[str, Floats]:
+        # The pooled variance is that within the silos plus that between their means. Two equally large silos with the
+        # means 0 and 4 and the variance 1 give mean = 2, square = 8, and the variance 1 + (8 − 2²) = 5.
         mean, square, within = rows[1:] / np.where(rows[0] > 0, rows[0], 1)
         between = square - mean**2
         deviation = np.sqrt(within + np.where(between > ROUNDING * square, between, 0))
@@ -88,35 +95,40 @@ class Extremes(Statistics):
 
     Three rows describe the maximum: the agreed value, whether the silo's own exceeds it, and the own value if it does.
     The next agreed value is the mean of those that exceed it. In each round at least one silo drops out of that mean,
-    and usually half of them, until the pooled maximum remains. Three more rows do the same for the negated minimum.
+    and usually half of them, until the pooled maximum remains. Equally large silos with the maxima 1, 8 and 12 agree
+    on 7, then on 10, then on 12. Each of the three rows is followed by one that does the same for the negated minimum.
     """
 
-    height = 6
+    num_rows = 6
 
-    def observed(self) -> Floats:
-        seen = self._measuring
-        return np.array([seen.max_abs_] * 2 if isinstance(seen, MaxAbsScaler) else [seen.data_max_, -seen.data_min_])
+    def summarize(self) -> Floats:
+        scaler = self._measuring
+        if isinstance(scaler, MaxAbsScaler):
+            return np.array([scaler.max_abs_, scaler.max_abs_])
+        return np.array([scaler.data_max_, -scaler.data_min_])
 
-    def is_beyond(self, own: Floats, rows: Floats) -> bool:
+    def exceeds_range(self, local: Floats, rows: Floats) -> bool:
         """Whether the silo has a value outside the agreed range, by more than the rounding error of a mean."""
         agreed = self._agreed(rows)
-        return bool((own > agreed + ROUNDING * abs(agreed)).any())
+        return bool((local > agreed + ROUNDING * abs(agreed)).any())
 
     def has_grown(self, rows: Floats) -> bool:
         """Whether a silo had a value outside the range that was agreed before the round that gave these rows."""
         before = np.split(rows, 3)[0]
         return bool((self._agreed(rows) > before + ROUNDING * abs(before)).any())
 
-    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+    def contribution(self, local: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
         agreed = self._agreed(rows)
-        exceeds = own > agreed if rounds else ~np.isnan(own)
-        return np.concatenate([agreed, exceeds, np.where(exceeds, own, 0)])
+        exceeds = local > agreed if rounds else ~np.isnan(local)
+        return np.concatenate([agreed, exceeds, np.where(exceeds, local, 0)])
 
-    def arrays(self, step: Any, rows: Floats) -> dict[str, Floats]:
+    def compute_scale(self, step: Any, rows: Floats) -> dict[str, Floats]:
+        # scikit-learn derives the scale from a table of two rows: the maximum and the minimum.
         return dict(vars(clone(step).fit(self._agreed(rows) * [[1], [-1]])))
 
     @staticmethod
     def _agreed(rows: Floats) -> Floats:
+        """Returns the mean over the silos that have exceeded the last agreed value, or that value if none has."""
         agreed, shares, values = np.split(rows, 3)
         return np.where(shares > 0, values / np.where(shares > 0, shares, 1), agreed)
 
@@ -128,5 +140,5 @@ def statistics_for(step: Any) -> Statistics | None:
     if type(step) in (MinMaxScaler, MaxAbsScaler):
         return Extremes(type(step)())
     if type(step) is SimpleImputer and step.strategy == "mean" and isinstance(step.missing_values, float):
-        return Moments(False) if np.isnan(step.missing_values) else None
+        return Moments(variances=False) if np.isnan(step.missing_values) else None
     return None
