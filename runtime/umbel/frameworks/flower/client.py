@@ -19,10 +19,10 @@ from umbel.frameworks.flower.messages import (
     Arrays,
     FlowerReply,
     MessageStyle,
-    numbered,
+    name_by_index,
 )
-from umbel.frameworks.flower.own_aggregation import MetricCaveat, not_averaged
-from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, plan_of
+from umbel.frameworks.flower.own_aggregation import MetricCaveat, find_metric_caveats
+from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, extract_plan
 from umbel.manifest.strategies import DEFAULT_STRATEGY
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update, buffer
 from umbel.sdk.arrays import as_array
@@ -88,26 +88,31 @@ def federate(
     """
     defaults = None
     if isinstance(app, str | os.PathLike):
-        found = project.read(Path(app))
-        app = found.client_app
-        server = server or found.server_app
-        defaults = found.config
+        flower_project = project.read(Path(app))
+        app = flower_project.client_app
+        server = server or flower_project.server_app
+        defaults = flower_project.config
     if isinstance(app, type) or not (callable(app) or hasattr(app, "to_client")):
-        words = "give an app's folder, a ClientApp, a client_fn or an instance of NumPyClient"
-        raise FlowerError(f"umbel.flower.federate: {app!r} is not a Flower app; {words}")
+        remedy = "give an app's folder, a ClientApp, a client_fn or an instance of NumPyClient"
+        raise FlowerError(f"umbel.flower.federate: {app!r} is not a Flower app; {remedy}")
     if server is not None and not isinstance(server, flwr().serverapp.ServerApp):
         raise FlowerError(f"umbel.flower.federate: the server is a {type(server).__name__}; give a ServerApp")
     if means is not None and (isinstance(means, str) or not isinstance(means, Collection)):
         raise FlowerError(f"umbel.flower.federate: means is {means!r}; give a list of names, such as ['accuracy']")
-    support.check_mods(_client_app(app))
+    support.check_mods(_as_client_app(app))
     return FlowerClient(app, _Shared(server, defaults, initial, examples, means))
 
 
-def _client_app(app: Any) -> Any:
+def _as_client_app(app: Any) -> Any:
     if isinstance(app, flwr().clientapp.ClientApp):
         return app
-    make = (lambda context: app.to_client()) if hasattr(app, "to_client") else app
-    return flwr().clientapp.ClientApp(client_fn=make)
+    client_fn = (lambda context: app.to_client()) if hasattr(app, "to_client") else app
+    return flwr().clientapp.ClientApp(client_fn=client_fn)
+
+
+def _is_legacy(client_app: Any) -> bool:
+    """Whether a ClientApp was made from a ``client_fn``, and not with ``@app.train``."""
+    return bool(client_app._call)
 
 
 @dataclass
@@ -120,12 +125,11 @@ class _Shared:
     examples: Examples | None
     means: Collection[str] | None
     plans: dict[str, tuple[ServerAppPlan, RoundConfigs]] = field(default_factory=dict)
-    weights: dict[str, int] = field(default_factory=dict)
-    order: list[str] = field(default_factory=list)
-    dropped_state: bool = False
-    doubts: dict[tuple[str, ...], dict[str, MetricCaveat]] = field(
-        default_factory=dict
-    )  # by phase and the metrics' names
+    weights: dict[str, int] = field(default_factory=dict)  # each silo's weight in the average
+    array_order: list[str] = field(default_factory=list)
+    dropped_state: bool = False  # an evaluation has changed `context.state`
+    # By the kind of message and the names of its metrics.
+    caveats: dict[tuple[str, ...], dict[str, MetricCaveat]] = field(default_factory=dict)
 
     def __deepcopy__(self, memo: object) -> _Shared:
         return self
@@ -139,7 +143,8 @@ class FlowerClient(Client):
         self._shared = shared
 
     def initial(self, ctx: Context) -> Mapping[str, Any]:
-        return {name: buffer(array) if is_buffer(name, array) else array for name, array in self._initial(ctx).items()}
+        arrays = self._initial_arrays(ctx)
+        return {name: buffer(array) if is_buffer(name, array) else array for name, array in arrays.items()}
 
     def num_examples(self, ctx: Context) -> int:
         shared = self._shared
@@ -147,59 +152,62 @@ class FlowerClient(Client):
             return shared.examples(ctx)
         if ctx.role == "Evaluate":  # the count below would take a training
             raise Unsupported("a Flower app in a test silo has to count its held-out examples; give `examples`")
+        # An app reports its weight only in the reply to a training.
         if _silo_key(ctx) not in shared.weights:
-            shared.weights[_silo_key(ctx)] = next(self.trial(ctx)).weight
+            shared.weights[_silo_key(ctx)] = next(self.run_trial(ctx)).weight
         return shared.weights[_silo_key(ctx)]
 
     def fit(self, parameters: Arrays, ctx: Context) -> Update:
         self._check_strategy(ctx)
-        context = self._context(ctx)
+        context = self._create_context(ctx)
         node.restore_state(ctx, context)
-        reply = self._send(self._app, TRAIN, self._in_order(parameters, ctx), ctx, context)
+        reply = self._send(self._app, TRAIN, self._restore_order(parameters, ctx), ctx, context)
         if self._shared.examples is None:
             self._check_weight(reply.weight, ctx)
-        node.keep_state(ctx, context)
+        node.save_state(ctx, context)
         if self._shared.dropped_state:  # only a training can give a notice
             ctx._progress.remarks += (Remark("context.state", STATE_DROPPED),)
-        metrics = self._averaged(TRAIN, reply, ctx)
-        for (kind, *_), doubts in self._shared.doubts.items():
-            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", doubt.sentence) for name, doubt in doubts.items())
+        metrics = self._select_metrics(TRAIN, reply, ctx)
+        for (kind, *_), caveats in self._shared.caveats.items():
+            for name, caveat in caveats.items():
+                ctx._progress.remarks += (Remark(f"{kind} {name}", caveat.message),)
         return Update(reply.arrays, metrics)
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:
-        context = self._context(ctx)
+        context = self._create_context(ctx)
         node.restore_state(ctx, context)
-        before = node.serialized(context)
-        reply = self._send(self._app, EVALUATE, self._in_order(parameters, ctx), ctx, context)
-        self._shared.dropped_state |= node.serialized(context) != before
-        return Evaluation(reply.weight, self._averaged(EVALUATE, reply, ctx))
+        before = node.serialize_state(context)
+        reply = self._send(self._app, EVALUATE, self._restore_order(parameters, ctx), ctx, context)
+        self._shared.dropped_state |= node.serialize_state(context) != before
+        return Evaluation(reply.weight, self._select_metrics(EVALUATE, reply, ctx))
 
-    def _averaged(self, kind: str, reply: FlowerReply, ctx: Context) -> dict[str, float]:
-        """Returns the reply's metrics without those of which the app takes something else than a mean."""
+    def _select_metrics(self, kind: str, reply: FlowerReply, ctx: Context) -> dict[str, float]:
+        """Returns the reply's metrics without those that the app would aggregate by a maximum, minimum or sum."""
         means = self._shared.means
         if means is not None:
             return {name: value for name, value in reply.metrics.items() if name == "loss" or name in means}
-        (plan, _) = self._planned(ctx)
-        known = self._shared.doubts
+        plan, _ = self._get_plan(ctx)
+        caveats = self._shared.caveats
         key = (kind, *reply.metrics)
-        if key not in known:
-            known[key] = {} if plan is None else not_averaged(plan, kind, reply.metrics)
-        left_out = {name for name, doubt in known[key].items() if doubt.left_out}
+        if key not in caveats:
+            caveats[key] = {} if plan is None else find_metric_caveats(plan, kind, reply.metrics)
+        left_out = {name for name, caveat in caveats[key].items() if caveat.left_out}
         return {name: value for name, value in reply.metrics.items() if name not in left_out}
 
-    def trial(self, ctx: Context) -> Iterator[FlowerReply]:
+    def run_trial(self, ctx: Context) -> Iterator[FlowerReply]:
         """Yields the reply to a training of the initial model, then to an evaluation. Nothing of them is kept."""
         try:
+            # A NumPyClient may keep an optimizer or a counter, which the trial must not advance.
             app = copy.deepcopy(self._app) if hasattr(self._app, "to_client") else self._app
         except Exception as error:  # libraries raise various exceptions here
-            words = "cannot be copied for the training that finds its weight; pass examples= to umbel.flower.federate"
-            raise FlowerError(f"{type(self._app).__name__} {words}") from error
-        context = self._context(ctx)
-        arrays = self._initial(ctx)
+            reason = "cannot be copied for the training that finds its weight; pass examples= to umbel.flower.federate"
+            raise FlowerError(f"{type(self._app).__name__} {reason}") from error
+        context = self._create_context(ctx)
+        arrays = self._initial_arrays(ctx)
         for kind in (TRAIN, EVALUATE):
             yield self._send(app, kind, arrays, ctx, context)
 
-    def _planned(self, ctx: Context) -> tuple[ServerAppPlan, RoundConfigs] | tuple[None, None]:
+    def _get_plan(self, ctx: Context) -> tuple[ServerAppPlan, RoundConfigs] | tuple[None, None]:
         shared = self._shared
         if shared.server is None:
             return None, None
@@ -207,70 +215,83 @@ class FlowerClient(Client):
         nodes = max(2, node.node_config(ctx).get("num-partitions", 2))
         key = json.dumps([run, nodes, ctx.seed], sort_keys=True)
         if key not in shared.plans:
-            seed_globals(ctx.seed, 0, "")
-            plan = plan_of(shared.server, run)
+            seed_globals(ctx.seed, 0, "")  # the server and all silos have to get the same initial model
+            plan = extract_plan(shared.server, run)
             shared.plans[key] = plan, RoundConfigs(plan, nodes, ctx.seed)
         return shared.plans[key]
 
-    def _initial(self, ctx: Context) -> Arrays:
-        plan, _ = self._planned(ctx)
-        legacy = bool(_client_app(self._app)._call)
+    def _initial_arrays(self, ctx: Context) -> Arrays:
+        """Takes the initial model from ``initial=``, or else from the ServerApp, or else from `get_parameters`."""
+        plan, _ = self._get_plan(ctx)
+        legacy = _is_legacy(_as_client_app(self._app))
         if self._shared.initial is not None:
-            made = self._shared.initial()
-            arrays = {name: as_array(a) for name, a in (made if isinstance(made, Mapping) else numbered(made)).items()}
-            return numbered(arrays.values()) if legacy else arrays
+            returned = self._shared.initial()
+            named = returned if isinstance(returned, Mapping) else name_by_index(returned)
+            arrays = {name: as_array(array) for name, array in named.items()}
+            return name_by_index(arrays.values()) if legacy else arrays
         if plan is not None and plan.initial:
             return {name: array.copy() for name, array in plan.initial.items()}
         if legacy:
-            arrays = self._send(self._app, GET_PARAMETERS, {}, ctx, self._context(ctx)).arrays
+            arrays = self._send(self._app, GET_PARAMETERS, {}, ctx, self._create_context(ctx)).arrays
             if arrays:
                 return arrays
         raise FlowerError(
             "the Flower app has no initial model; pass its ServerApp or initial= to umbel.flower.federate"
         )
 
-    def _in_order(self, parameters: Arrays, ctx: Context) -> Arrays:
+    def _restore_order(self, parameters: Arrays, ctx: Context) -> Arrays:
         """Apps take arrays by their position, and a model file keeps no order."""
-        order = self._shared.order
+        order = self._shared.array_order
         if set(order) != set(parameters):
-            order[:] = self._initial(ctx)
-        odd = sorted(set(order) ^ set(parameters))
-        if odd:
-            raise FlowerError(f"only one of the job's model and the Flower app's has {odd[0]!r}; use the app's names")
+            order[:] = self._initial_arrays(ctx)
+        unmatched = sorted(set(order) ^ set(parameters))
+        if unmatched:
+            raise FlowerError(
+                f"only one of the job's model and the Flower app's has {unmatched[0]!r}; use the app's names"
+            )
         return {name: parameters[name] for name in order}
 
-    def _context(self, ctx: Context) -> Any:
-        return node.context_of(ctx, node.run_config(self._shared.defaults, ctx))
+    def _create_context(self, ctx: Context) -> Any:
+        return node.create_context(ctx, node.run_config(self._shared.defaults, ctx))
 
     def _send(self, app: Any, kind: str, arrays: Arrays, ctx: Context, context: Any) -> FlowerReply:
-        client_app = _client_app(app)
-        (plan, schedule) = self._planned(ctx)
+        """Calls the app with the message that Flower's server would send in this round, and returns its reply."""
+        client_app = _as_client_app(app)
+        plan, round_configs = self._get_plan(ctx)
         round_ = max(ctx.round, 1)
-        if not client_app._call and f"{kind}.default" not in client_app._registered_funcs:
+        if not _is_legacy(client_app) and f"{kind}.default" not in client_app._registered_funcs:
             raise FlowerError(f"the Flower app cannot {kind}: it has no function with @app.{kind}()")
-        style = plan.style if plan else MessageStyle(legacy=bool(client_app._call))
-        config: dict[str, Any] = {}
-        if kind != GET_PARAMETERS:
-            config = (
-                schedule.config(kind, round_, arrays) if schedule else context.run_config | {"server-round": round_}
-            )
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
-        message = flwr().app.Message(style.content(kind, arrays, config), context.node_id, kind, group_id=str(round_))
-        return style.read(kind, client_app(message, context))
+        style = plan.style if plan else MessageStyle(legacy=_is_legacy(client_app))
+        config: dict[str, Any]
+        if kind == GET_PARAMETERS:
+            config = {}
+        elif round_configs:
+            config = round_configs.get_config(kind, round_, arrays)
+        else:
+            config = context.run_config | {"server-round": round_}
+        seed_globals(ctx.seed, ctx.round, ctx.silo)  # the plan and the configs have set a seed that all silos share
+        content = style.build_content(kind, arrays, config)
+        message = flwr().app.Message(content, context.node_id, kind, group_id=str(round_))
+        return style.parse_reply(kind, client_app(message, context))
 
     def _check_strategy(self, ctx: Context) -> None:
-        """A manifest may choose another strategy than the app, but not fall back to the default or to old numbers."""
+        """Raises FlowerError if the manifest seems to differ from the app by mistake. It may name another strategy."""
         if ctx.strategy_parameters.get("mu"):
-            words = "Umbel cannot add a proximal term to a Flower app; use FedAvg here, and Flower's FedProx in the app"
-            raise FlowerError(f"spec.strategy: {words}")
-        plan, _ = self._planned(ctx)
+            raise FlowerError(
+                "spec.strategy: Umbel cannot add a proximal term to a Flower app; use FedAvg here, and Flower's "
+                "FedProx in the app"
+            )
+        plan, _ = self._get_plan(ctx)
         if plan is None:
             return
         name, parameters = plan.equivalent
-        differs = any(ctx.strategy_parameters.get(key, value) != value for key, value in parameters.items())
-        if differs if ctx.strategy == name else ctx.strategy == DEFAULT_STRATEGY:
-            own = type(plan.strategy).__name__
-            raise FlowerError(f"spec.strategy: is not the {own} of the Flower app; write {plan.equivalent}")
+        if ctx.strategy == name:  # the app's parameters may have changed since the manifest was written
+            is_mistake = any(ctx.strategy_parameters.get(key, value) != value for key, value in parameters.items())
+        else:  # the manifest may have left the strategy out
+            is_mistake = ctx.strategy == DEFAULT_STRATEGY
+        if is_mistake:
+            app_strategy = type(plan.strategy).__name__
+            raise FlowerError(f"spec.strategy: is not the {app_strategy} of the Flower app; write {plan.equivalent}")
 
     def _check_weight(self, weight: int, ctx: Context) -> None:
         """The server has fixed this silo's weight before the round."""

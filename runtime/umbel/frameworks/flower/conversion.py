@@ -13,8 +13,8 @@ from umbel.frameworks.flower import project, support
 from umbel.frameworks.flower.client import federate, is_buffer
 from umbel.frameworks.flower.library import FlowerError
 from umbel.frameworks.flower.messages import EVALUATE, TRAIN, FlowerReply
-from umbel.frameworks.flower.own_aggregation import FUNCTIONS, not_averaged
-from umbel.frameworks.flower.plan import ServerAppPlan, plan_of
+from umbel.frameworks.flower.own_aggregation import FUNCTIONS, find_metric_caveats
+from umbel.frameworks.flower.plan import ServerAppPlan, extract_plan
 from umbel.manifest import strategies
 from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
 from umbel.manifest.fields.scalars import METRIC
@@ -34,101 +34,112 @@ class Conversion(NamedTuple):
 
 def convert(folder: Path) -> Conversion:
     """Trains the first partition once, since only replies name the metrics. Raises FlowerError."""
-    found = project.read(folder)
+    app = project.read(folder)
     try:
-        plan = plan_of(found.server_app, found.config)
+        plan = extract_plan(app.server_app, app.config)
     except FlowerError:
         raise
     except Exception as error:  # the app may raise anything
         raise FlowerError(f"{folder}: the ServerApp raised {described(error)}") from error
     name, parameters = plan.equivalent
     strategy = {"name": name, "parameters": parameters} if parameters else name
-    made = Conversion({"config": found.config, "strategy": strategy}, list(_differences(plan)))
-    _add_silos(made, plan, found.nodes)
-    _add_privacy(made, plan)
-    _add_metrics(made, folder, plan)
-    return made
+    job = Conversion({"config": app.config, "strategy": strategy}, list(_list_differences(plan)))
+    _add_silos(job, plan, app.nodes)
+    _add_privacy(job, plan)
+    _add_metrics(job, folder, plan)
+    return job
 
 
-def _add_silos(made: Conversion, plan: ServerAppPlan, nodes: int | None) -> None:
+def _add_silos(job: Conversion, plan: ServerAppPlan, nodes: int | None) -> None:
+    # A legacy strategy has `min_fit_clients` where the message API has `min_train_nodes`.
     phase, unit = ("fit", "clients") if plan.style.legacy else ("train", "nodes")
     settings = vars(plan.strategy)
     fraction = settings[f"fraction_{phase}"]
-    fewest = settings[f"min_{phase}_{unit}"]
+    min_nodes = settings[f"min_{phase}_{unit}"]
     if nodes is None:
-        nodes = max(Privacy().min_cohort, fewest, settings[f"min_available_{unit}"])
-        made.differences.append(f"pyproject.toml does not say how many nodes there are, so spec.silos has {nodes}.")
-    updates = min(nodes, max(int(nodes * fraction), fewest))
+        nodes = max(Privacy().min_cohort, min_nodes, settings[f"min_available_{unit}"])
+        job.differences.append(f"pyproject.toml does not say how many nodes there are, so spec.silos has {nodes}.")
+    updates = min(nodes, max(int(nodes * fraction), min_nodes))  # the size of Flower's sample
     rounds = {"total": plan.rounds if updates else 0, "timeoutSeconds": math.ceil(plan.timeout or TIMEOUT_SECONDS)}
     if 0 < updates < nodes:
         rounds |= {"updates": updates, "overSelection": 1}
-        made.differences.append(f"The {updates} silos of each round are drawn by spec.seed, not as Flower draws them.")
-    made.spec["rounds"] = rounds
-    made.spec["silos"] = [{"name": f"silo-{k}", "dataset": f"partition-{k}-of-{nodes}"} for k in range(1, nodes + 1)]
+        job.differences.append(f"The {updates} silos of each round are drawn by spec.seed, not as Flower draws them.")
+    job.spec["rounds"] = rounds
+    job.spec["silos"] = [{"name": f"silo-{k}", "dataset": f"partition-{k}-of-{nodes}"} for k in range(1, nodes + 1)]
 
 
-def _add_privacy(made: Conversion, plan: ServerAppPlan) -> None:
+def _add_privacy(job: Conversion, plan: ServerAppPlan) -> None:
     privacy = {"minExamples": 1}
-    made.spec["privacy"] = privacy
-    made.differences.append(
+    job.spec["privacy"] = privacy
+    job.differences.append(
         "privacy.minExamples is 1, since an app's weight may count batches. Raise it if it does not."
     )
-    cohort = made.spec["rounds"].get("updates", len(made.spec["silos"]))
+    cohort = job.spec["rounds"].get("updates", len(job.spec["silos"]))
     if cohort < Privacy().min_cohort:
         privacy |= {"minCohort": cohort, "allowSmallCohort": True}
-        made.differences.append(f"privacy.allowSmallCohort is set: an average of {cohort} hides no silo's update.")
+        job.differences.append(f"privacy.allowSmallCohort is set: an average of {cohort} hides no silo's update.")
     if strategies.has(plan.equivalent.name, Trait.SINGLE_UPDATES):
         privacy["allowIndividualRelease"] = True
-        made.differences.append("privacy.allowIndividualRelease is set, since the strategy looks at single updates.")
+        job.differences.append("privacy.allowIndividualRelease is set, since the strategy looks at single updates.")
 
 
-def _add_metrics(made: Conversion, folder: Path, plan: ServerAppPlan) -> None:
-    silo = made.spec["silos"][0]
+def _add_metrics(job: Conversion, folder: Path, plan: ServerAppPlan) -> None:
+    silo = job.spec["silos"][0]
     evaluates = plan.strategy.fraction_evaluate > 0
-    trial = federate(folder).trial(Context(silo["name"], Dataset(silo["dataset"])))
+    trial = federate(folder).run_trial(Context(silo["name"], Dataset(silo["dataset"])))
     replies: list[FlowerReply] = []
     try:
-        for _ in range(1 + evaluates):
+        replies.append(next(trial))  # to a training
+        if evaluates:
             replies.append(next(trial))
     except FlowerError as error:
         if not replies:
             raise
         evaluates = False
-        made.differences.append(f"Evaluation is off, because {error}.")
+        job.differences.append(f"Evaluation is off, because {error}.")
     except Exception as error:  # the data may exist only in the silos
-        made.differences.append(f"List the app's metrics in spec.metrics yourself: here it raised {described(error)}.")
+        job.differences.append(f"List the app's metrics in spec.metrics yourself: here it raised {described(error)}.")
+    job.spec["metrics"] = _choose_metrics(replies, plan, job.differences)
+    if not evaluates:
+        job.spec["evaluation"] = {"everyRounds": 0}
+
+
+def _choose_metrics(replies: list[FlowerReply], plan: ServerAppPlan, differences: list[str]) -> list[str]:
+    """Returns the names for ``spec.metrics``, and adds to ``differences`` why others are left out."""
     names = sorted({name for reply in replies for name in reply.metrics} - {"loss"})
     integers = {name for reply in replies for name, value in reply.metrics.items() if type(value) is int}
-    if _aggregating(plan):
+    # An app that aggregates metrics itself probably sums its integers, such as the number of right answers.
+    if _find_custom_aggregators(plan):
         counts = [name for name in names if name in integers]
         if counts:
             names = [name for name in names if name not in counts]
-            made.differences.append(
+            differences.append(
                 f"spec.metrics leaves out what seem to be counts, which are not summed: {', '.join(counts)}."
             )
     averaged = set()
     for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
-        doubts = not_averaged(plan, kind, reply.metrics)
-        made.differences.extend(f"The metric {doubt.sentence}." for name, doubt in doubts.items() if name in names)
-        averaged |= reply.metrics.keys() - {name for name, doubt in doubts.items() if doubt.left_out}
+        caveats = find_metric_caveats(plan, kind, reply.metrics)
+        differences.extend(f"The metric {caveat.message}." for name, caveat in caveats.items() if name in names)
+        averaged |= reply.metrics.keys() - {name for name, caveat in caveats.items() if caveat.left_out}
     names = [name for name in names if name in averaged]
-    kept = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
-    made.spec["metrics"] = kept
-    lost = [name for name in names if name not in kept]
-    if lost:
-        made.differences.append(f"spec.metrics cannot take these names, or so many: {', '.join(lost)}.")
-    if not evaluates:
-        made.spec["evaluation"] = {"everyRounds": 0}
+    accepted = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
+    rejected = [name for name in names if name not in accepted]
+    if rejected:
+        differences.append(f"spec.metrics cannot take these names, or so many: {', '.join(rejected)}.")
+    return accepted
 
 
-def _aggregating(plan: ServerAppPlan) -> list[str]:
+def _find_custom_aggregators(plan: ServerAppPlan) -> list[str]:
     """Returns the names of the app's own functions that get the clients' metrics."""
-    given = {name: function for name in AGGREGATING_METRICS if (function := getattr(plan.strategy, name, None))}
-    own = [name for name, function in given.items() if not getattr(function, "__module__", "").startswith("flwr.")]
-    return [*own, *sorted(support.overridden(plan.strategy) & support.OBSERVING)]
+    names = []
+    for name in AGGREGATING_METRICS:
+        function = getattr(plan.strategy, name, None)
+        if function and not getattr(function, "__module__", "").startswith("flwr."):
+            names.append(name)
+    return [*names, *sorted(support.find_overrides(plan.strategy) & support.EVALUATION_METHODS)]
 
 
-def _differences(plan: ServerAppPlan) -> Iterator[str]:
+def _list_differences(plan: ServerAppPlan) -> Iterator[str]:
     strategy = plan.strategy
     yield "spec.rounds decides how many rounds there are and who trains, whatever the app's configuration says."
     yield "A round needs rounds.quorum updates. The app is not told of the deadline, so late work is lost."
@@ -141,7 +152,7 @@ def _differences(plan: ServerAppPlan) -> Iterator[str]:
         yield "evaluate_fn is not called: only silos evaluate."
     if 0 < strategy.fraction_evaluate < 1:
         yield "fraction_evaluate has no effect: all silos evaluate."
-    for name in _aggregating(plan):
+    for name in _find_custom_aggregators(plan):
         yield f"{name} is not called: metrics are weighted means over the silos."
     if any(is_buffer(name, array) for name, array in plan.initial.items()):
         yield "BatchNorm statistics and integers are buffers: no server optimizer moves them; integers are rounded."

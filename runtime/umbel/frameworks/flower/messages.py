@@ -43,44 +43,50 @@ class MessageStyle:
     config_key: str = "config"
     weight_key: str = "num-examples"
 
-    def content(self, kind: str, arrays: Arrays, config: Mapping[str, Any]) -> Any:
-        ins = f"{LEGACY_PREFIX[kind]}ins"
-        keys = (f"{ins}.parameters", f"{ins}.config") if self.legacy else (self.arrays_key, self.config_key)
-        return flwr().app.RecordDict({keys[0]: to_record(arrays), keys[1]: flwr().app.ConfigRecord(dict(config))})
+    def build_content(self, kind: str, arrays: Arrays, config: Mapping[str, Any]) -> Any:
+        arrays_key = self.arrays_key
+        config_key = self.config_key
+        if self.legacy:  # the records are named after Flower's classes, such as FitIns and FitRes
+            arrays_key = f"{LEGACY_PREFIX[kind]}ins.parameters"
+            config_key = f"{LEGACY_PREFIX[kind]}ins.config"
+        app = flwr().app
+        return app.RecordDict({arrays_key: to_record(arrays), config_key: app.ConfigRecord(dict(config))})
 
-    def read(self, kind: str, message: Any) -> FlowerReply:
+    def parse_reply(self, kind: str, message: Any) -> FlowerReply:
         """Raises ReturnError, or FlowerError if the app does not handle this kind of message."""
         if not isinstance(message, flwr().app.Message):
             raise ReturnError(f"the Flower app's {kind} returned {type(message).__name__}; return a Message")
         if message.has_error():
             raise ReturnError(f"the Flower app's {kind} replied with an error: {message.error.reason}")
         content = message.content
-        values = {name: value for record in content.metric_records.values() for name, value in record.items()}
+        values: dict[str, Any] = {}
+        for record in content.metric_records.values():
+            values.update(record.items())
         if self.legacy:
-            values = {**_legacy_metrics(kind, content), **values}
-        arrays = {} if kind == EVALUATE else _arrays(kind, content)
+            values = {**_read_legacy_metrics(kind, content), **values}
+        arrays = {} if kind == EVALUATE else _read_arrays(kind, content)
         if kind == GET_PARAMETERS:
             return FlowerReply(arrays, 0, {})
         key = "num_examples" if self.legacy else self.weight_key
-        given = values.pop(key, None)
-        weight = as_count(given) or 0
+        reported = values.pop(key, None)
+        weight = as_count(reported) or 0
         if weight < 1:
-            raise ReturnError(f"the Flower app's {kind} replied with {key} = {given!r}; give an integer, 1 or more")
+            raise ReturnError(f"the Flower app's {kind} replied with {key} = {reported!r}; give an integer, 1 or more")
         if "loss" not in values and LOSS[kind] in values:
             values["loss"] = values.pop(LOSS[kind])
-        return FlowerReply(
-            arrays, weight, {name: value for name, value in values.items() if isinstance(value, int | float)}
-        )
+        # Flower's metrics may also be lists or texts.
+        numbers = {name: value for name, value in values.items() if isinstance(value, int | float)}
+        return FlowerReply(arrays, weight, numbers)
 
 
-def _legacy_metrics(kind: str, content: Any) -> dict[str, Any]:
+def _read_legacy_metrics(kind: str, content: Any) -> dict[str, Any]:
     status = content[f"{LEGACY_PREFIX[kind]}res.status"]
     if status["code"]:
         raise FlowerError(f"the Flower app cannot {kind}: {status['message']}")
     return dict(content.get(f"{LEGACY_PREFIX[kind]}res.metrics", {}))
 
 
-def _arrays(kind: str, content: Any) -> Arrays:
+def _read_arrays(kind: str, content: Any) -> Arrays:
     records = list(content.array_records.values())
     if len(records) != 1:
         raise ReturnError(f"the Flower app's {kind} replied with {len(records)} ArrayRecords; send one, with the model")
@@ -96,5 +102,5 @@ def from_record(record: Any) -> Arrays:
     return {name: array.numpy() for name, array in record.items() if array.data}
 
 
-def numbered(arrays: Iterable[Array]) -> Arrays:
-    return {str(place): array for place, array in enumerate(arrays)}
+def name_by_index(arrays: Iterable[Array]) -> Arrays:
+    return {str(index): array for index, array in enumerate(arrays)}

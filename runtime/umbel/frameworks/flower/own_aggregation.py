@@ -19,7 +19,7 @@ FUNCTIONS = {  # the strategy's attribute in the message API, and in the legacy 
     TRAIN: ("train_metrics_aggr_fn", "fit_metrics_aggregation_fn"),
     EVALUATE: ("evaluate_metrics_aggr_fn", "evaluate_metrics_aggregation_fn"),
 }
-# The weights and values of the two replies.
+# The weights and values of the two replies. Their maximum, minimum, sum and weighted mean all differ.
 WEIGHTS = (30, 70)
 VALUES = (0.2718, 0.6931)
 RESULTS = {"maximum": max(VALUES), "minimum": min(VALUES), "sum": sum(VALUES)}
@@ -29,32 +29,34 @@ MEAN = sum(weight * value for weight, value in zip(WEIGHTS, VALUES, strict=True)
 class MetricCaveat(NamedTuple):
     """A warning about a metric that the app does not aggregate as a weighted mean. If ``left_out``, it is not sent."""
 
-    sentence: str
+    message: str
     left_out: bool
 
 
-def not_averaged(plan: ServerAppPlan, kind: str, metrics: Mapping[str, float]) -> dict[str, MetricCaveat]:
+def find_metric_caveats(plan: ServerAppPlan, kind: str, metrics: Mapping[str, float]) -> dict[str, MetricCaveat]:
     """Returns the metrics of a reply for which the app's function gives another number than the weighted mean."""
-    attribute = FUNCTIONS[kind][plan.style.legacy]
+    message_api_attribute, legacy_attribute = FUNCTIONS[kind]
+    attribute = legacy_attribute if plan.style.legacy else message_api_attribute
     function = getattr(plan.strategy, attribute, None)
     if function is None or getattr(function, "__module__", "").startswith("flwr."):
         return {}
-    given = {**metrics, LOSS[kind]: metrics["loss"]} if "loss" in metrics else metrics
-    found = {}
+    # `parse_reply` has renamed the loss, and the function may look for it under the app's name.
+    app_metrics = {**metrics, LOSS[kind]: metrics["loss"]} if "loss" in metrics else metrics
+    caveats = {}
     for name in sorted(metrics.keys() - {"loss"}):
-        result = _aggregated(plan, function, given, name)
-        word = next((word for word, value in RESULTS.items() if math.isclose(result, value, rel_tol=1e-6)), None)
-        if word is not None:
-            reason = f"the app's {attribute} takes its {word}, and Umbel releases only means"
-            found[name] = MetricCaveat(f"{name} is left out: {reason}", left_out=True)
+        result = _try_aggregation(plan, function, app_metrics, name)
+        reduction = next((key for key, value in RESULTS.items() if math.isclose(result, value, rel_tol=1e-6)), None)
+        if reduction is not None:
+            reason = f"the app's {attribute} takes its {reduction}, and Umbel releases only means"
+            caveats[name] = MetricCaveat(f"{name} is left out: {reason}", left_out=True)
         elif not (math.isnan(result) or math.isclose(result, MEAN, rel_tol=1e-6)):
             remedy = "list the metrics for which that is right in umbel.flower.federate(…, means=[…])"
-            sentence = f"{name} is shown as a weighted mean, but the app's {attribute} computes it in another way"
-            found[name] = MetricCaveat(f"{sentence}; {remedy}", left_out=False)
-    return found
+            message = f"{name} is shown as a weighted mean, but the app's {attribute} computes it in another way"
+            caveats[name] = MetricCaveat(f"{message}; {remedy}", left_out=False)
+    return caveats
 
 
-def _aggregated(plan: ServerAppPlan, function: Any, metrics: Mapping[str, float], name: str) -> float:
+def _try_aggregation(plan: ServerAppPlan, function: Any, metrics: Mapping[str, float], name: str) -> float:
     """Returns what the function makes of one metric, in two replies that differ only in it. NaN if it has no result."""
     replies = [(weight, {**metrics, name: value}) for weight, value in zip(WEIGHTS, VALUES, strict=True)]
     try:

@@ -15,7 +15,15 @@ from unittest.mock import patch
 
 from umbel.frameworks.flower import support
 from umbel.frameworks.flower.library import RUN_ID, FlowerError, flwr
-from umbel.frameworks.flower.messages import EVALUATE, TRAIN, Arrays, MessageStyle, from_record, numbered, to_record
+from umbel.frameworks.flower.messages import (
+    EVALUATE,
+    TRAIN,
+    Arrays,
+    MessageStyle,
+    from_record,
+    name_by_index,
+    to_record,
+)
 from umbel.sdk.seeding import seed_globals
 
 OWN_LOOP = "own loops, queries and workflows such as SecAgg+ cannot be carried over; call `start` of a strategy"
@@ -39,13 +47,13 @@ class ServerAppPlan:
     records: Mapping[str, Any] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.equivalent = support.equivalent(self.strategy)
+        self.equivalent = support.translate_strategy(self.strategy)
 
 
-def plan_of(server_app: Any, run_config: dict[str, Any]) -> ServerAppPlan:
+def extract_plan(server_app: Any, run_config: dict[str, Any]) -> ServerAppPlan:
     """Raises FlowerError, and whatever the app raises."""
     context = flwr().app.Context(RUN_ID, 0, {}, flwr().app.RecordDict(), dict(run_config))
-    return _of_main(server_app, context) if server_app._main else _of_components(server_app, context)
+    return _plan_from_main(server_app, context) if server_app._main else _plan_from_components(server_app, context)
 
 
 class _NoGrid:
@@ -55,7 +63,8 @@ class _NoGrid:
         raise FlowerError(f"the ServerApp uses grid.{name} itself: {OWN_LOOP}")
 
 
-def _of_main(server_app: Any, context: Any) -> ServerAppPlan:
+def _plan_from_main(server_app: Any, context: Any) -> ServerAppPlan:
+    """For the message API: runs ``@app.main`` with a `Strategy.start` that records its arguments and exits."""
     base = flwr().serverapp.strategy.Strategy
     signature = inspect.signature(base.start)
     calls: list[Mapping[str, Any]] = []
@@ -74,39 +83,59 @@ def _of_main(server_app: Any, context: Any) -> ServerAppPlan:
             raise FlowerError(f"the ServerApp called sys.exit({error.code!r}) before it started a strategy") from error
     if not calls:
         raise FlowerError(f"the ServerApp starts no strategy: {OWN_LOOP}")
-    return _of_start(calls[0])
+    return _plan_from_start_arguments(calls[0])
 
 
-def _of_start(given: Mapping[str, Any]) -> ServerAppPlan:
-    strategy = given["self"]
-    support.equivalent(strategy)  # other strategies lack the keys
-    style = MessageStyle(False, strategy.arrayrecord_key, strategy.configrecord_key, strategy.weighted_by_key)
-    records = {kind: given[f"{kind}_config"] or flwr().app.ConfigRecord() for kind in (TRAIN, EVALUATE)}
-    initial = from_record(given["initial_arrays"])
+def _plan_from_start_arguments(arguments: Mapping[str, Any]) -> ServerAppPlan:
+    strategy = arguments["self"]
+    support.translate_strategy(strategy)  # refuses an unsupported strategy, which may lack the attributes below
+    style = MessageStyle(
+        legacy=False,
+        arrays_key=strategy.arrayrecord_key,
+        config_key=strategy.configrecord_key,
+        weight_key=strategy.weighted_by_key,
+    )
     return ServerAppPlan(
-        strategy, style, initial, given["num_rounds"], given["timeout"], bool(given["evaluate_fn"]), records
+        strategy,
+        style,
+        initial=from_record(arguments["initial_arrays"]),
+        rounds=arguments["num_rounds"],
+        timeout=arguments["timeout"],
+        evaluates_centrally=bool(arguments["evaluate_fn"]),
+        records={kind: arguments[f"{kind}_config"] or flwr().app.ConfigRecord() for kind in (TRAIN, EVALUATE)},
     )
 
 
-def _of_components(server_app: Any, context: Any) -> ServerAppPlan:
+def _plan_from_components(server_app: Any, context: Any) -> ServerAppPlan:
+    """For the legacy style: the components come from a ``server_fn``, or were given to the ServerApp itself."""
     names = ("server", "client_manager", "strategy", "config")
-    source, prefix = (server_app._server_fn(context), "") if server_app._server_fn else (server_app, "_")
-    server, manager, strategy, config = (getattr(source, prefix + name) for name in names)
-    for own in (server, manager):
-        if own is not None and type(own) is not flwr().server.SimpleClientManager:
-            raise FlowerError(f"the ServerApp's {type(own).__name__} cannot be carried over; give it only a strategy")
+    if server_app._server_fn:
+        components = server_app._server_fn(context)
+        server, manager, strategy, config = (getattr(components, name) for name in names)
+    else:
+        server, manager, strategy, config = (getattr(server_app, f"_{name}") for name in names)
+    for component in (server, manager):
+        if component is not None and type(component) is not flwr().server.SimpleClientManager:
+            raise FlowerError(
+                f"the ServerApp's {type(component).__name__} cannot be carried over; give it only a strategy"
+            )
     strategy = copy.copy(strategy or flwr().server.strategy.FedAvg())
     config = config or flwr().server.ServerConfig()
-    support.equivalent(strategy)
-    parameters = strategy.initialize_parameters(_Nodes(0))
-    initial = numbered(flwr().common.parameters_to_ndarrays(parameters)) if parameters else {}
+    support.translate_strategy(strategy)  # refuses an unsupported strategy before it is called
+    parameters = strategy.initialize_parameters(_FakeNodes(0))
+    initial = name_by_index(flwr().common.parameters_to_ndarrays(parameters)) if parameters else {}
     return ServerAppPlan(
-        strategy, MessageStyle(True), initial, config.num_rounds, config.round_timeout, bool(strategy.evaluate_fn)
+        strategy,
+        MessageStyle(legacy=True),
+        initial,
+        config.num_rounds,
+        config.round_timeout,
+        bool(strategy.evaluate_fn),
     )
 
 
-class _Nodes:
-    """A Grid and a ClientManager that only count."""
+class _FakeNodes:
+    """A stand-in for a Grid or a ClientManager, from which a strategy can sample node ids."""
 
     def __init__(self, count: int) -> None:
         self._ids = list(range(1, count + 1))
@@ -133,51 +162,54 @@ class RoundConfigs:
     def __init__(self, plan: ServerAppPlan, nodes: int, seed: int) -> None:
         self._plan = plan
         self._seed = seed
-        self._own = bool(support.overridden(plan.strategy) & support.CONFIGURING)
-        self._nodes = _Nodes(nodes if self._own else 1)
+        # Flower's own methods treat all nodes alike and ignore the weights, so one node and no model will do for them.
+        self._is_custom = bool(support.find_overrides(plan.strategy) & support.CONFIGURE_METHODS)
+        self._nodes = _FakeNodes(nodes if self._is_custom else 1)
         self._configs: list[dict[str, Any]] = []  # train and evaluate in turn
         self._strategy = copy.copy(plan.strategy)
         for phase in ("train", "fit", "evaluate", "available"):  # Umbel selects, so the strategy takes all nodes
             vars(self._strategy).update({f"fraction_{phase}": 1.0, f"min_{phase}_nodes": 1, f"min_{phase}_clients": 1})
 
-    def config(self, kind: str, round_: int, arrays: Arrays) -> dict[str, Any]:
-        """Uses the default generators: a random configuration has to be the same in all silos."""
-        wanted = 2 * (max(round_, 1) - 1) + (kind == EVALUATE)
-        while len(self._configs) <= wanted:
-            done, evaluates = divmod(len(self._configs), 2)
-            seed_globals(self._seed, done + 1, "")
-            self._configs.append(self._next(EVALUATE if evaluates else TRAIN, done + 1, arrays if self._own else {}))
-        return copy.deepcopy(self._configs[wanted])
+    def get_config(self, kind: str, round_: int, arrays: Arrays) -> dict[str, Any]:
+        """May reseed the global generators, since a random configuration has to be the same in all silos."""
+        # Round 1 has the indices 0 for training and 1 for evaluation, round 2 has 2 and 3.
+        index = 2 * (max(round_, 1) - 1) + (kind == EVALUATE)
+        while len(self._configs) <= index:
+            rounds_done, evaluates = divmod(len(self._configs), 2)
+            seed_globals(self._seed, rounds_done + 1, "")
+            next_kind = EVALUATE if evaluates else TRAIN
+            self._configs.append(self._compute_config(next_kind, rounds_done + 1, arrays if self._is_custom else {}))
+        return copy.deepcopy(self._configs[index])
 
-    def _next(self, kind: str, round_: int, arrays: Arrays) -> dict[str, Any]:
-        ask = self._ask_legacy if self._plan.style.legacy else self._ask
+    def _compute_config(self, kind: str, round_: int, arrays: Arrays) -> dict[str, Any]:
+        configure_nodes = self._configure_legacy_nodes if self._plan.style.legacy else self._configure_nodes
         with patch.object(logging.getLogger("flwr"), "disabled", True):  # it would report nodes that do not exist
-            configs = ask(kind, round_, arrays)
+            configs = configure_nodes(kind, round_, arrays)
         if kind == EVALUATE and not configs:  # spec.evaluation decides when silos evaluate
             return {**self._plan.records.get(kind, {}), "server-round": round_}
         if len(configs) != self._nodes.num_available() or any(config != configs[0] for config in configs):
             self._refuse("treats nodes differently; give a silo its own settings in spec.silos[].config")
         return copy.deepcopy(configs[0])
 
-    def _ask(self, kind: str, round_: int, arrays: Arrays) -> list[dict[str, Any]]:
+    def _configure_nodes(self, kind: str, round_: int, arrays: Arrays) -> list[dict[str, Any]]:
         style = self._plan.style
-        model = to_record(arrays)
+        model = to_record(arrays)  # the strategy gets a second record, which it might change in place
         configure = getattr(self._strategy, f"configure_{kind}")
         messages = list(configure(round_, to_record(arrays), self._plan.records[kind], self._nodes))
         for message in messages:
             content = message.content
-            plain = message.metadata.message_type == kind
-            if not plain or set(content) != {style.arrays_key, style.config_key} or content[style.arrays_key] != model:
+            has_usual_keys = set(content) == {style.arrays_key, style.config_key}
+            if message.metadata.message_type != kind or not has_usual_keys or content[style.arrays_key] != model:
                 self._refuse("sends something other than the global model and a configuration; send only these")
         return [dict(message.content[style.config_key]) for message in messages]
 
-    def _ask_legacy(self, kind: str, round_: int, arrays: Arrays) -> list[dict[str, Any]]:
+    def _configure_legacy_nodes(self, kind: str, round_: int, arrays: Arrays) -> list[dict[str, Any]]:
         model = flwr().common.ndarrays_to_parameters(list(arrays.values()))
         configure = self._strategy.configure_fit if kind == TRAIN else self._strategy.configure_evaluate
-        instructions = [each for _, each in configure(round_, copy.deepcopy(model), self._nodes)]
-        if any(each.parameters != model for each in instructions):
+        instructions = [instruction for _, instruction in configure(round_, copy.deepcopy(model), self._nodes)]
+        if any(instruction.parameters != model for instruction in instructions):
             self._refuse("sends something other than the global model; send it unchanged")
-        return [dict(each.config) for each in instructions]
+        return [dict(instruction.config) for instruction in instructions]
 
-    def _refuse(self, words: str) -> NoReturn:
-        raise FlowerError(f"the strategy {type(self._strategy).__name__} cannot be carried over: it {words}")
+    def _refuse(self, reason: str) -> NoReturn:
+        raise FlowerError(f"the strategy {type(self._strategy).__name__} cannot be carried over: it {reason}")

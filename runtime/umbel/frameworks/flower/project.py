@@ -29,23 +29,23 @@ def read(folder: Path) -> Project:
     """Imports the app. Raises FlowerError."""
     file = folder / "pyproject.toml"
     try:
-        flower = flattened(tomllib.loads(file.read_text("utf-8")).get("tool", {}).get("flwr", {}))
+        flower = flatten_tables(tomllib.loads(file.read_text("utf-8")).get("tool", {}).get("flwr", {}))
     except OSError as error:
         raise FlowerError(f"{file}: {error.strerror}; name the folder in which you call `flwr run`") from None
     except ValueError as error:
         raise FlowerError(f"{file}: is not valid TOML: {error}") from None
-    flwr()
+    flwr()  # turns the telemetry off before the app imports Flower
     if str(folder.resolve()) not in sys.path:
         sys.path.insert(0, str(folder.resolve()))
     return Project(
-        _component(file, flower, "clientapp"),
-        _component(file, flower, "serverapp"),
+        _import_component(file, flower, "clientapp"),
+        _import_component(file, flower, "serverapp"),
         {key.removeprefix("app.config."): value for key, value in flower.items() if key.startswith("app.config.")},
         flower.get(f"federations.{flower.get('federations.default')}.options.num-supernodes"),
     )
 
 
-def _component(file: Path, flower: Mapping[str, Any], name: str) -> Any:
+def _import_component(file: Path, flower: Mapping[str, Any], name: str) -> Any:
     reference = flower.get(f"app.components.{name}")
     if reference is None:
         raise FlowerError(f"{file}: [tool.flwr.app.components] has no {name}; name it there as module:object")
@@ -55,12 +55,12 @@ def _component(file: Path, flower: Mapping[str, Any], name: str) -> Any:
         raise FlowerError(f"{file}: importing the {name} {reference} raised {described(error)}") from error
 
 
-def flattened(tables: Mapping[str, Any]) -> dict[str, Any]:
+def flatten_tables(tables: Mapping[str, Any]) -> dict[str, Any]:
     """Joins the keys of nested tables with dots, as Flower does for its run configuration."""
     flat: dict[str, Any] = {}
     for key, value in tables.items():
         if isinstance(value, Mapping):
-            flat |= {f"{key}.{inner}": each for inner, each in flattened(value).items()}
+            flat |= {f"{key}.{subkey}": leaf for subkey, leaf in flatten_tables(value).items()}
         else:
             flat[key] = value
     return flat

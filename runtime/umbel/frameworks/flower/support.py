@@ -23,9 +23,9 @@ STRATEGIES: Mapping[str, tuple[str, Mapping[str, str]]] = {
     "FedTrimmedAvg": ("TrimmedMean", {"trim": "beta"}),
 }
 
-CONFIGURING = {"configure_train", "configure_fit", "configure_evaluate"}
-OBSERVING = {"aggregate_evaluate", "evaluate"}  # never called; they do not make the model
-# An own `start` runs until it calls Flower's, as the ServerApp's main function does. It cannot use the grid.
+CONFIGURE_METHODS = {"configure_train", "configure_fit", "configure_evaluate"}
+EVALUATION_METHODS = {"aggregate_evaluate", "evaluate"}  # never called; they do not make the model
+# An overridden `start` runs until it calls Flower's, as the ServerApp's main function does. It cannot use the grid.
 HARMLESS = {"summary", "initialize_parameters", "start"}
 PRIVACY_MODS = ("localdp", "centraldp", "secagg")  # parts of their modules' names
 
@@ -41,53 +41,56 @@ class EquivalentStrategy(NamedTuple):
         return f"{{name: '{self.name}', parameters: {{{parameters}}}}}"
 
 
-def equivalent(strategy: object) -> EquivalentStrategy:
+def translate_strategy(strategy: object) -> EquivalentStrategy:
     """Raises FlowerError if Umbel would compute another model than ``strategy`` does."""
-    own = type(strategy).__name__
-    base = _base(strategy).__name__
+    class_name = type(strategy).__name__
+    base = _flower_base_class(strategy).__name__
     if base not in STRATEGIES:
-        raise FlowerError(f"the strategy {own} cannot be carried over from Flower; these can: {', '.join(STRATEGIES)}")
-    changed = overridden(strategy)
-    # A configuration may depend on what the strategy has observed.
-    allowed = HARMLESS | (CONFIGURING if changed & CONFIGURING else OBSERVING)
-    refused = sorted(changed - allowed)
+        raise FlowerError(
+            f"the strategy {class_name} cannot be carried over from Flower; these can: {', '.join(STRATEGIES)}"
+        )
+    overrides = find_overrides(strategy)
+    # An app may override either group, but not both: its configuration could depend on evaluations that it never sees.
+    allowed = HARMLESS | (CONFIGURE_METHODS if overrides & CONFIGURE_METHODS else EVALUATION_METHODS)
+    refused = sorted(overrides - allowed)
     if refused:
         raise FlowerError(
-            f"the strategy {own} overrides {', '.join(refused)} of {base}, which Umbel's server cannot call; "
+            f"the strategy {class_name} overrides {', '.join(refused)} of {base}, which Umbel's server cannot call; "
             "remove that if it only logs or saves, or else write an Umbel strategy (docs/train/custom-algorithms.md)"
         )
     name, attributes = STRATEGIES[base]
     return EquivalentStrategy(name, {key: float(getattr(strategy, attribute)) for key, attribute in attributes.items()})
 
 
-def overridden(strategy: object) -> set[str]:
+def find_overrides(strategy: object) -> set[str]:
     """Returns the methods of Flower's class that the app has replaced, in a subclass or on the object."""
-    base = _base(strategy)
+    base = _flower_base_class(strategy)
     methods = [name for name, _ in inspect.getmembers(base, inspect.isfunction) if not name.startswith("__")]
     return {
         name for name in methods if inspect.getattr_static(strategy, name) is not inspect.getattr_static(base, name)
     }
 
 
-def _base(strategy: object) -> type:
+def _flower_base_class(strategy: object) -> type:
     return next((kind for kind in type(strategy).__mro__ if kind.__module__.startswith("flwr.")), object)
 
 
 def check_mods(client_app: Any) -> None:
     """Raises FlowerError for Flower's privacy mods. They need its server, or draw noise from the public seed."""
     for handler in (client_app._call, *client_app._registered_funcs.values()):
-        for mod in _wrapped_in(handler):
-            for each in (mod,) if inspect.isfunction(mod) else type(mod).__mro__:
-                if each.__module__.startswith("flwr.") and any(part in each.__module__ for part in PRIVACY_MODS):
+        for mod in _iter_closure_values(handler):
+            # A mod is a function, or an object whose class may derive from one of Flower's.
+            for origin in (mod,) if inspect.isfunction(mod) else type(mod).__mro__:
+                if origin.__module__.startswith("flwr.") and any(part in origin.__module__ for part in PRIVACY_MODS):
                     raise FlowerError(
-                        f"the mod {each.__name__} would protect nothing on Umbel; remove it, and see docs/security.md "
-                        "for differential privacy with Opacus"
+                        f"the mod {origin.__name__} would protect nothing on Umbel; remove it, and see "
+                        "docs/security.md for differential privacy with Opacus"
                     )
 
 
-def _wrapped_in(handler: object) -> Iterator[object]:
+def _iter_closure_values(handler: object) -> Iterator[object]:
     """Flower keeps the mods of a single function only in the closures that it wraps around it."""
     if inspect.isfunction(handler) and handler.__module__.startswith("flwr."):
         for cell in handler.__closure__ or ():
             yield cell.cell_contents
-            yield from _wrapped_in(cell.cell_contents)
+            yield from _iter_closure_values(cell.cell_contents)
