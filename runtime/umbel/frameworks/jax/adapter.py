@@ -22,7 +22,7 @@ from umbel.sdk.model_file import ModelFile
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals, sequence
 
-COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
+BUFFER_COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
 ARRAYS = (jax.Array, np.ndarray, np.generic)
 
 
@@ -113,11 +113,13 @@ def load(initial: Any, path: str | os.PathLike[str]) -> Any:
         2.0
     """
     file = ModelFile(path)
-    tree = _unmarked(_made(initial, 0))
-    own = _parameters(tree)
-    file.check({name: array.shape for name, array in own.items()}, "pass the job's own `initial`")
-    file.warn_of((name, array, True) for name, array in own.items() if name not in file.arrays)
-    leaves = [jax.numpy.array(file.arrays[n]) if n in file.arrays else leaf for n, leaf in _by_name(tree).items()]
+    tree = _unwrap_buffers(_build_tree(initial, seed=0))
+    expected = _extract_parameters(tree)
+    file.check({name: array.shape for name, array in expected.items()}, "pass the job's own `initial`")
+    file.warn_of((name, array, True) for name, array in expected.items() if name not in file.arrays)
+    leaves = []
+    for name, leaf in _leaves_by_name(tree).items():
+        leaves.append(jax.numpy.array(file.arrays[name]) if name in file.arrays else leaf)
     return jax.tree_util.tree_unflatten(jax.tree_util.tree_structure(tree), leaves)
 
 
@@ -137,13 +139,13 @@ class JaxClient(Adapter):
         super().__init__(train, evaluate, examples, steps)
         self._initial = initial
         self._optimizers = OptaxStates(train)
-        self._made: tuple[dict[str, Any], Any] | None = None
+        self._template: tuple[dict[str, Any], Any] | None = None
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        first = _made(self._initial, ctx.seed)
-        found = _parameters(_unmarked(first))
-        buffers = _buffers(first)
-        return {name: Buffer(array) if name in buffers else array for name, array in found.items()}
+        tree = _build_tree(self._initial, ctx.seed)
+        arrays = _extract_parameters(_unwrap_buffers(tree))
+        buffers = _find_buffer_names(tree)
+        return {name: Buffer(array) if name in buffers else array for name, array in arrays.items()}
 
     def check_job(self, job: Context) -> None:
         refuse_proximal(job)
@@ -151,55 +153,58 @@ class JaxClient(Adapter):
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
         if is_normalized(ctx):
-            ctx._progress.remarks += (_assumed_solver(ctx),)
-        self._structure(ctx)  # `initial` may make the optimizer's state
+            ctx._progress.remarks += (_unchecked_solver_notice(ctx),)
+        self._get_template(ctx)  # `initial` may make the optimizer's state
         with self._optimizers.training(self._state, ctx):
             return self._train_epochs(parameters, ctx)
 
     def _train_epochs(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        tree, structure = self._tree(parameters, ctx)
+        tree, structure = self._to_pytree(parameters, ctx)
         metrics: dict[str, float] = {}
-        names = _by_name(tree).keys()
+        names = _leaves_by_name(tree).keys()
         for epoch in self._epochs(ctx):
-            before = _by_name(tree)
+            before = _leaves_by_name(tree)
             returned = self._train(tree, epoch, ctx)
-            trained, metrics = split_model_and_metrics(returned, lambda part: _by_name(part).keys() == names)
-            leaves = _by_name(tree if trained is None else trained)
+            trained, metrics = split_model_and_metrics(returned, lambda value: _leaves_by_name(value).keys() == names)
+            leaves = _leaves_by_name(tree if trained is None else trained)
+            # JAX arrays are immutable, so a training in place, as with Flax NNX, must have replaced some leaf.
             if trained is None and all(leaves.get(name) is leaf for name, leaf in before.items()):
                 kind = type(returned).__name__
                 raise ReturnError(f"`train` returned {kind}; return the new parameters, in a tree like the one it got")
-            tree = jax.tree_util.tree_unflatten(structure, [leaves[name] for name in names])  # a dict may be frozen
-        return Update({n: np.asarray(leaf) for n, leaf in _by_name(tree).items() if n in parameters}, metrics)
+            # The next epoch gets the original containers, also if `train` has returned a FrozenDict for a dict.
+            tree = jax.tree_util.tree_unflatten(structure, [leaves[name] for name in names])
+        arrays = {name: np.asarray(leaf) for name, leaf in _leaves_by_name(tree).items() if name in parameters}
+        return Update(arrays, metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        tree = self._tree(parameters, ctx)[0]
+        tree, _ = self._to_pytree(parameters, ctx)
         with adapter_state(ctx) as state, self._optimizers.evaluating(state):
             return self._evaluate(tree, batches, ctx)
 
-    def _tree(self, parameters: Mapping[str, Any], ctx: Context) -> tuple[Any, Any]:
-        """Returns (parameters as the user's tree, its structure). Leaves that are no parameters are as they were made.
+    def _to_pytree(self, parameters: Mapping[str, Any], ctx: Context) -> tuple[Any, Any]:
+        """Returns (parameters as the user's tree, its structure). Other leaves keep their initial values.
 
         The arrays are copied, because JAX may use the memory of a NumPy array, which holds another model in the next
         call.
         """
-        made, structure = self._structure(ctx)
+        initial_leaves, structure = self._get_template(ctx)
         leaves = [
-            jax.numpy.array(parameters[n], copy=True) if n in parameters else _renewed(leaf, ctx)
-            for n, leaf in made.items()
+            jax.numpy.array(parameters[name], copy=True) if name in parameters else _reseed_if_key(leaf, ctx)
+            for name, leaf in initial_leaves.items()
         ]
         return jax.tree_util.tree_unflatten(structure, leaves), structure
 
-    def _structure(self, ctx: Context) -> tuple[dict[str, Any], Any]:
-        """Returns (first leaves by name, the tree's structure). ``initial`` is called, not only traced, because it may
-        use NumPy."""
-        if self._made is None:
-            tree = _unmarked(_made(self._initial, ctx.seed))
+    def _get_template(self, ctx: Context) -> tuple[dict[str, Any], Any]:
+        """Returns (initial leaves by name, the tree's structure). ``initial`` is called, not only traced, because it
+        may use NumPy."""
+        if self._template is None:
+            tree = _unwrap_buffers(_build_tree(self._initial, ctx.seed))
             seed_globals(ctx.seed, ctx.round, ctx.silo)  # `initial` may have used numpy's generator
-            self._made = _by_name(tree), jax.tree_util.tree_structure(tree)
-        return self._made
+            self._template = _leaves_by_name(tree), jax.tree_util.tree_structure(tree)
+        return self._template
 
 
-def _assumed_solver(ctx: Context) -> Remark:
+def _unchecked_solver_notice(ctx: Context) -> Remark:
     """An optimizer of JAX is any function of arrays, so there are no settings to compare with FedNova's."""
     line = "optax.sgd(rate), without momentum"
     momentum = ctx.strategy_parameters.get("momentum")
@@ -212,69 +217,71 @@ def _assumed_solver(ctx: Context) -> Remark:
     )
 
 
-def _made(initial: Any, seed: int) -> Any:
-    """Returns the first parameters. The user gives them, or a function that makes them and may need no key."""
+def _build_tree(initial: Any, seed: int) -> Any:
+    """Returns the initial parameters. The user gives them, or a function that makes them and may need no key."""
+    # A module of Equinox or Flax NNX is callable too, but it is a tree, whereas a function is a leaf.
     if not callable(initial) or not jax.tree_util.all_leaves([initial]):
         return initial
     return initial(jax.random.key(seed)) if takes_positional(initial) else initial()
 
 
-def _parameters(tree: Any) -> dict[str, Any]:
+def _extract_parameters(tree: Any) -> dict[str, Any]:
     """Returns the leaves that are sent, by name."""
     leaves = jax.tree_util.tree_leaves_with_path(tree)
-    module = not all(_is_number(leaf) for _, leaf in leaves)
-    return {_name(path): np.asarray(leaf) for path, leaf in leaves if _is_parameter(path, leaf, module)}
+    is_module = not all(_is_number(leaf) for _, leaf in leaves)
+    return {_join_path(path): np.asarray(leaf) for path, leaf in leaves if _is_parameter(path, leaf, is_module)}
 
 
-def _unmarked(tree: Any) -> Any:
+def _unwrap_buffers(tree: Any) -> Any:
     """Returns the tree without the marks of `umbel.buffer`."""
     return jax.tree_util.tree_map(lambda leaf: leaf.array if isinstance(leaf, Buffer) else leaf, tree)
 
 
-def _buffers(tree: Any) -> set[str]:
+def _find_buffer_names(tree: Any) -> set[str]:
     """Returns the names of leaves that are not trained: what `umbel.buffer` marks, the state of an optimizer, and the
     statistics of BatchNorm in Flax."""
 
-    def is_buffer(part: Any) -> bool:
-        return isinstance(part, Buffer) or type(part).__name__ == "BatchStat"
+    def is_buffer(node: Any) -> bool:
+        return isinstance(node, Buffer) or type(node).__name__ == "BatchStat"
 
-    found = set()
-    for path, part in jax.tree_util.tree_leaves_with_path(tree, is_leaf=is_buffer):
-        if is_buffer(part) or not COLLECTIONS.isdisjoint(_name(path).split(".")):
-            inner = part.array if isinstance(part, Buffer) else part
-            found |= {_name((*path, *rest)) for rest, _ in jax.tree_util.tree_leaves_with_path(inner)}
-    return found
+    names = set()
+    for path, node in jax.tree_util.tree_leaves_with_path(tree, is_leaf=is_buffer):
+        if is_buffer(node) or not BUFFER_COLLECTIONS.isdisjoint(_join_path(path).split(".")):
+            # The walk has stopped at the buffer, which may hold a whole subtree.
+            subtree = node.array if isinstance(node, Buffer) else node
+            names |= {_join_path((*path, *subpath)) for subpath, _ in jax.tree_util.tree_leaves_with_path(subtree)}
+    return names
 
 
 def _is_number(leaf: Any) -> bool:
     return isinstance(leaf, (*ARRAYS, int, float, complex)) and not isinstance(leaf, bool)
 
 
-def _is_parameter(path: tuple[Any, ...], leaf: Any, module: bool) -> bool:
-    """Whether a leaf is sent. ``module``: the tree has functions and switches too, as modules of Equinox do. Then plain
+def _is_parameter(path: tuple[Any, ...], leaf: Any, is_module: bool) -> bool:
+    """Whether a leaf is sent. ``is_module``: the tree has functions and flags too, as modules of Equinox do. Then plain
     numbers among the attributes are settings, such as the rate of a dropout."""
-    setting = module and bool(path) and isinstance(path[-1], jax.tree_util.GetAttrKey)
-    return not _is_key(leaf) and (isinstance(leaf, ARRAYS) or (_is_number(leaf) and not setting))
+    is_setting = is_module and bool(path) and isinstance(path[-1], jax.tree_util.GetAttrKey)
+    return not _is_prng_key(leaf) and (isinstance(leaf, ARRAYS) or (_is_number(leaf) and not is_setting))
 
 
-def _is_key(leaf: Any) -> bool:
+def _is_prng_key(leaf: Any) -> bool:
     """Whether these are random keys, which have no mean. Modules of Flax NNX keep them for dropout."""
     return isinstance(leaf, jax.Array) and jax.numpy.issubdtype(leaf.dtype, jax.dtypes.prng_key)
 
 
-def _renewed(leaf: Any, ctx: Context) -> Any:
+def _reseed_if_key(leaf: Any, ctx: Context) -> Any:
     """Returns other random keys in each round and silo. Other leaves stay as they are."""
-    if not _is_key(leaf):
+    if not _is_prng_key(leaf):
         return leaf
     seed = sequence(ctx.seed, ctx.round, ctx.silo).generate_state(1)[0]
     return jax.random.split(jax.random.key(seed, impl=jax.random.key_impl(leaf)), leaf.shape)
 
 
-def _by_name(tree: Any) -> dict[str, Any]:
-    """Returns the leaves of a tree by their paths."""
-    return {_name(path): leaf for path, leaf in jax.tree_util.tree_leaves_with_path(tree)}
+def _leaves_by_name(tree: Any) -> dict[str, Any]:
+    return {_join_path(path): leaf for path, leaf in jax.tree_util.tree_leaves_with_path(tree)}
 
 
-def _name(path: tuple[Any, ...]) -> str:
-    """Returns the path as keys of dicts, indices of sequences and names of attributes, joined by dots."""
+def _join_path(path: tuple[Any, ...]) -> str:
+    """Names the leaf ``tree["dense"][0].w`` "dense.0.w". A tree that is a single array is named "parameters"."""
+    # An entry of a path has `key` in a dict, `idx` in a sequence, and `name` in an object.
     return ".".join(str(getattr(k, "key", getattr(k, "idx", getattr(k, "name", k)))) for k in path) or "parameters"
