@@ -128,12 +128,12 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
     """
     file = ModelFile(path)
     weights = weights_by_name(model)
-    frozen = _frozen(model)
+    frozen = _find_frozen_ids(model)
     shapes = {name: tuple(variable.shape) for name, variable in weights.items()}
     file.check(shapes | {layer.buffer: layer.shape for layer in normalizations(model, weights)}, REMEDY)
-    _assign(model, file.arrays)
-    left = {name: variable for name, variable in weights.items() if name not in file.arrays}
-    file.warn_of((name, value_of(v), id(v) not in frozen) for name, v in left.items())
+    _assign_weights(model, file.arrays)
+    not_loaded = {name: variable for name, variable in weights.items() if name not in file.arrays}
+    file.warn_of((name, value_of(variable), id(variable) not in frozen) for name, variable in not_loaded.items())
     return model
 
 
@@ -156,58 +156,66 @@ class KerasClient(Adapter):
         self._source = (lambda: model) if isinstance(model, keras.Model) else model
         self._knows_round = gets_context(train)
         self._callbacks = KeptCallbacks(train)
-        self._made = ProcessModel(train, shared=not takes_context(self._source))
+        self._holder = ProcessModel(train, shared=not takes_context(self._source))
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        model = self._model(self._same_context(ctx))
+        model = self._get_model(self._same_context(ctx))
         trained = {id(v) for v in model.trainable_weights}
-        frozen = _frozen(model)
+        frozen = _find_frozen_ids(model)
         pooled = [layer for layer in normalizations(model, weights_by_name(model)) if layer.is_shared(ctx)]
-        return {
-            name: Frozen(value_of(v)) if id(v) in frozen else value_of(v) if id(v) in trained else Buffer(value_of(v))
-            for name, v in weights_by_name(model).items()
-        } | {layer.buffer: Buffer(np.zeros(layer.shape)) for layer in pooled}
+        tensors: dict[str, Any] = {}
+        for name, variable in weights_by_name(model).items():
+            if id(variable) in frozen:
+                tensors[name] = Frozen(value_of(variable))
+            elif id(variable) in trained:
+                tensors[name] = value_of(variable)
+            else:
+                tensors[name] = Buffer(value_of(variable))
+        # A Normalization layer gets one more buffer, from whose mean the statistics of the pooled data follow.
+        return tensors | {layer.buffer: Buffer(np.zeros(layer.shape)) for layer in pooled}
 
     def check_job(self, job: Context) -> None:
         refuse_proximal(job)
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)
-        model = self._model(ctx)
-        layers = [] if self._made.has_evaluated else normalizations(model, weights_by_name(model))
+        model = self._get_model(ctx)
+        layers = [] if self._holder.has_evaluated else normalizations(model, weights_by_name(model))
         with adapter_state(ctx) as state:
-            matters = any(layer.differs_from_own(parameters, state, ctx.round) for layer in layers)
-        if matters:
+            pooled_statistics_differ = any(layer.differs_from_own(parameters, state, ctx.round) for layer in layers)
+        if pooled_statistics_differ:
             self._try_evaluate(parameters, ctx)
         return super().fit(parameters, ctx)
 
     def _try_evaluate(self, parameters: Mapping[str, Any], ctx: Context) -> None:
         """Finds out whether `evaluate` adapts a Normalization layer, before a training uses the pooled statistics."""
         batches = self._examples.test(ctx)
-        present = changed(ctx, {})
+        saved_context = changed(ctx, {})
         batches = batches if self._held_out_count(batches) else self._examples.train(ctx)
         if isinstance(batches, Iterator):  # an evaluation would never end
             return
         ctx.turn_to(changed(ctx, {"state": deepcopy(ctx.state), "_progress": Progress()}))
         with contextlib.suppress(Exception):  # a job that never evaluates needs no working `evaluate`
             self._measure(parameters, batches, ctx)
-        ctx.turn_to(present)
+        ctx.turn_to(saved_context)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
-        model = self._loaded(parameters, ctx, ctx.round)
-        made = self._made
+        model = self._load_model(parameters, ctx, ctx.round)
+        holder = self._holder
         state = self._state
-        self._reset(ctx)
+        self._reset_optimizer_and_seeds(ctx)
         layers = normalizations(model, weights_by_name(model))
-        state |= {name: np.ones((), np.uint8) for name in made.unpooled}
+        # The layers that `evaluate` adapts are marked in the silo's state here, since only a training commits it.
+        state |= {name: np.ones((), np.uint8) for name in holder.unpooled}
+        # These carry frozen layers, optimizers and schedules from round to round, and warn of what they cannot carry.
         with (
-            keras_trainable.carried(model, made.trainable, state),
-            made.others.training(state, ctx),
-            keras_schedules.carried(model, made.optimizer, state, ctx, self._knows_round, self._callbacks),
+            keras_trainable.carried(model, holder.trainable, state),
+            holder.others.training(state, ctx),
+            keras_schedules.carried(model, holder.optimizer, state, ctx, self._knows_round, self._callbacks),
             self._callbacks.noticing_others(model, ctx),
-            made.others.noticing_settings(ctx),
+            holder.others.noticing_settings(ctx),
             keras_batches.ending_early(),
             contextlib.ExitStack() as stack,
         ):
@@ -217,6 +225,7 @@ class KerasClient(Adapter):
         _check_frozen(model, parameters)
         arrays = {name: value_of(v) for name, v in weights_by_name(model).items() if name in parameters}
         for layer in (layer for layer in layers if layer.buffer in parameters):
+            # The server multiplies by the silo's weight. This factor turns any such weight into the number of examples.
             factor = self.num_examples(ctx) / ctx._weight if ctx._weight else 1.0
             arrays[layer.buffer] = layer.contribution(parameters, state, ctx.round, factor)
         return Update(arrays, metrics)
@@ -229,13 +238,19 @@ class KerasClient(Adapter):
             epoch.at_stop = lambda: setattr(model, "stop_training", True)  # `fit` checks this after each step
             model.reset_metrics()
             returned = None
-            before = _step_counts(model) if is_normalized(ctx) else None
+            # FedNova needs the number of optimizer steps, and assumes that they are those of SGD.
+            counts_before = _step_counts(model) if is_normalized(ctx) else None
             with keras_steps.watching() as stepped, until_deadline(ctx):
                 returned = self._train(model, epoch, ctx)
-            steps += 0 if before is None else _steps_since(before, model, solver)
-            for other in stepped.keys() - _step_counts(model).keys() if solver.active else ():
-                solver.observe(keras_steps.settings_of(other, not stepped[other]), keras_steps.first_weight(other))
-            trained, metrics = split_model_and_metrics(_by_name(returned, model), lambda part: _is_model(part, model))
+            if counts_before is not None:
+                steps += _steps_since(counts_before, model, solver)
+            if solver.active:
+                # The optimizers beside the compiled one, as in a custom loop.
+                for other in stepped.keys() - _step_counts(model).keys():
+                    settings = keras_steps.settings_of(other, at_rest=not stepped[other])
+                    solver.observe(settings, keras_steps.first_weight(other))
+            named = _name_keras_metrics(returned, model)
+            trained, metrics = split_model_and_metrics(named, lambda value: _is_model(value, model))
             metrics, remarks = without_counts(metrics, model)
             ctx._progress.remarks += remarks
             if isinstance(trained, list):
@@ -247,20 +262,21 @@ class KerasClient(Adapter):
         return metrics
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        model = self._loaded(parameters, ctx)
+        model = self._load_model(parameters, ctx)
         with adapter_state(ctx) as state:
             self._callbacks.restore(state, ctx)
-            keras_schedules.restore_count(self._made.optimizer, state)
+            keras_schedules.restore_count(self._holder.optimizer, state)
         model.reset_metrics()
         layers = normalizations(model, weights_by_name(model))
-        given = {layer: layer.values() for layer in layers if layer.buffer in parameters and layer.is_shared(ctx)}
-        self._made.has_evaluated = True
+        # If `evaluate` calls `adapt`, it replaces the pooled statistics by the silo's own.
+        before = {layer: layer.values() for layer in layers if layer.buffer in parameters and layer.is_shared(ctx)}
+        self._holder.has_evaluated = True
         try:
-            with self._made.others.evaluating(state):
-                measured: Mapping[str, float] = _by_name(self._evaluate(model, batches, ctx), model)
+            with self._holder.others.evaluating(state):
+                measured: Mapping[str, float] = _name_keras_metrics(self._evaluate(model, batches, ctx), model)
         finally:
-            adapted = {layer.unpooled for layer in given if not np.array_equal(layer.values(), given[layer])}
-            self._made.unpooled |= adapted
+            adapted = {layer.unpooled for layer in before if not np.array_equal(layer.values(), before[layer])}
+            self._holder.unpooled |= adapted
         named = metrics_by_name(measured)
         if isinstance(named, Mapping):
             means, remarks = without_counts(named, model)
@@ -269,35 +285,35 @@ class KerasClient(Adapter):
                 measured.remarks = ((IN_EVALUATE,) if adapted else ()) + remarks
         return measured
 
-    def _model(self, ctx: Context) -> Any:
-        if self._made.model is None:
-            seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
+    def _get_model(self, ctx: Context) -> Any:
+        if self._holder.model is None:
+            seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights are not sent and must be equal
             with keras_steps.watching():  # it may hand optimizer.iterations to a loss
                 model = build(self._source, ctx)
             seed_globals(ctx.seed, ctx.round, ctx.silo)
             if not model.built or not model.weights:  # a subclassed model may be built while its layers are not
                 raise ValueError("the Keras model has no weights yet; give it a keras.Input, or call it on a batch")
-            self._made.hold(model)
-        return self._made.model
+            self._holder.hold(model)
+        return self._holder.model
 
-    def _reset(self, ctx: Context) -> None:
+    def _reset_optimizer_and_seeds(self, ctx: Context) -> None:
         """Resets the optimizer, and seeds the layers' own generators by the round. So a restart does not change a
         round's result."""
-        self._made.reset_optimizer()
-        for variable in self._made.model.variables:
+        self._holder.reset_optimizer()
+        for variable in self._holder.model.variables:
             if variable.path.endswith("seed_generator_state"):
                 variable.assign(ctx.generator.integers(2**32, size=variable.shape, dtype=np.uint32))
 
-    def _loaded(self, parameters: Mapping[str, Any], ctx: Context, training_round: int = 0) -> Any:
-        model = self._model(ctx)
+    def _load_model(self, parameters: Mapping[str, Any], ctx: Context, training_round: int = 0) -> Any:
+        model = self._get_model(ctx)
         _check_frozen(model, parameters)
-        _assign(model, parameters, training_round)
+        _assign_weights(model, parameters, training_round)
         return model
 
 
 def _check_frozen(model: Any, parameters: Mapping[str, Any]) -> None:
-    """Raises Unsupported if a weight that does not travel can be trained."""
-    frozen = _frozen(model)
+    """Raises Unsupported if a weight that is not sent can be trained."""
+    frozen = _find_frozen_ids(model)
     for name, variable in weights_by_name(model).items():
         if name not in parameters and id(variable) not in frozen:
             raise Unsupported(
@@ -315,14 +331,14 @@ def _step_counts(model: Any) -> dict[Any, int]:
 def _steps_since(before: Mapping[Any, int], model: Any, solver: SolverCheck) -> int:
     """Returns the steps of one call of `train`, which may have compiled another optimizer, and checks its settings."""
     for optimizer, count in _step_counts(model).items():
-        first = before.get(optimizer, 0)
-        if count > first:
-            solver.observe(keras_steps.settings_of(optimizer, at_rest=not first))
-            return count - first
+        count_before = before.get(optimizer, 0)
+        if count > count_before:
+            solver.observe(keras_steps.settings_of(optimizer, at_rest=not count_before))
+            return count - count_before
     return 0
 
 
-def _assign(model: Any, arrays: Mapping[str, Any], training_round: int = 0) -> None:
+def _assign_weights(model: Any, arrays: Mapping[str, Any], training_round: int = 0) -> None:
     """Sets weights by their names. ``training_round`` is 0 if they are for predictions.
 
     A Normalization layer computes with constants that it has derived from its weights, and compiled functions hold
@@ -355,7 +371,7 @@ def _is_model(returned: Any, model: Any) -> bool:
     return isinstance(returned, keras.Model)
 
 
-def _by_name(returned: Any, model: Any) -> Any:
+def _name_keras_metrics(returned: Any, model: Any) -> Any:
     """Returns metrics by name, if a script returns what `fit`, `evaluate` or `train_on_batch` gave: the history, from
     which the last values are taken, or the plain numbers."""
     history = returned.history if isinstance(returned, keras.callbacks.History) else returned
@@ -364,15 +380,21 @@ def _by_name(returned: Any, model: Any) -> Any:
     numbers = returned if isinstance(returned, list) else [returned]
     # Keras 3.6 gives them as arrays without dimensions.
     if all(isinstance(number, float | np.floating | np.ndarray) and np.ndim(number) == 0 for number in numbers):
+        # The numbers have no names. They get those of the model's metrics only if they are the same values.
         named = {name: float(value) for name, value in model.get_metrics_result().items()}
         if sorted(named.values()) == sorted(map(float, numbers)):
             return named
     return returned
 
 
-def _frozen(model: Any) -> set[int]:
+def _find_frozen_ids(model: Any) -> set[int]:
     """Returns the ids of weights that could be trained but are in a frozen layer. Statistics of a layer are not among
     them."""
     layers = [model, *getattr(model, "_flatten_layers", lambda: ())()]
-    made_to_train = [v for layer in layers for v in getattr(layer, "_trainable_variables", ())]
-    return {id(v) for v in made_to_train if not v.trainable}
+    # The public `trainable_weights` omits frozen layers, and `non_trainable_weights` mixes them with statistics.
+    frozen = set()
+    for layer in layers:
+        for variable in getattr(layer, "_trainable_variables", ()):
+            if not variable.trainable:
+                frozen.add(id(variable))
+    return frozen

@@ -1,5 +1,5 @@
 """Leaves out those of Keras' metrics that are counts. The server takes a weighted mean of each metric, and the mean of
-the silos' false negatives is no number of anything."""
+the silos' false negatives is meaningless."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ REMEDY = "divide it by the number of examples, or report umbel.metrics.recall or
 
 def without_counts(values: Mapping[str, Any], model: Any) -> tuple[dict[str, Any], tuple[Remark, ...]]:
     """Returns the values that are not among the model's counts, and a notice for each of the others."""
-    metrics = [inner for metric in getattr(model, "metrics", ()) for inner in getattr(metric, "metrics", [metric])]
+    metrics: list[Any] = []
+    for metric in getattr(model, "metrics", ()):
+        metrics.extend(getattr(metric, "metrics", [metric]))  # those given to `compile` are inside one container
+    # The value is compared too, since the script may have turned the count into a rate under the same name.
     counts = [
         metric.name
         for metric in metrics

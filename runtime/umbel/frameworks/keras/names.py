@@ -7,5 +7,11 @@ from typing import Any
 
 def weights_by_name(model: Any) -> dict[str, Any]:
     """Returns the variables by layer and name, without the model's own name, because Keras numbers models."""
-    named = [(v.path.removeprefix(f"{model.name}/").replace("/", "."), v) for v in model.weights]
-    return {name if i == [n for n, _ in named].index(name) else f"{name}.{i}": v for i, (name, v) in enumerate(named)}
+    weights = {}
+    seen_names = set()
+    for index, variable in enumerate(model.weights):
+        name = variable.path.removeprefix(f"{model.name}/").replace("/", ".")
+        # Nested models may repeat a name. Each later one gets its index among all weights, as in "dense.kernel.4".
+        weights[f"{name}.{index}" if name in seen_names else name] = variable
+        seen_names.add(name)
+    return weights
