@@ -25,7 +25,7 @@ from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import Remark, WithRemarks
 from umbel.sdk.seeding import seed_globals
 
-OF_LOADER = "/dataloader_idx_"
+LOADER_SUFFIX = "/dataloader_idx_"
 ONLY_IN_FIT = (
     "Umbel evaluates the global model outside `fit`, where a Trainer has no optimizers or schedulers; put this line "
     "under `if self.trainer.optimizers:`"
@@ -113,6 +113,8 @@ class LightningExamples(Examples):
         try:
             return super()._splits(returned, ctx)
         except (AttributeError, AssertionError):
+            # `splits_of` replaces `setup` once it has run. So the error is from a loader's method, which may have read
+            # `self.trainer`.
             is_set_up = is_data_module(returned) and "setup" in vars(returned)
             if not is_set_up:
                 raise
@@ -124,10 +126,11 @@ class LightningClient(TrainerClient):
     """The client that `umbel.lightning.federate` makes."""
 
     def __init__(self, module: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
-        def make(module: Any, _: Any, ctx: Context) -> Any:
-            return _checked(build(trainer, ctx), module)
+        def make_trainer(module: Any, _: Any, ctx: Context) -> Any:
+            return _prepare_trainer(build(trainer, ctx), module)
 
-        super().__init__(module, make, make, examples)
+        # There is no `train` or `evaluate` of the user's. In their place, the base class keeps this factory.
+        super().__init__(module, make_trainer, make_trainer, examples)
         self._examples = LightningExamples(examples, trainer)
         self._checked = CheckedConfigs()
 
@@ -146,42 +149,50 @@ class LightningClient(TrainerClient):
         if self._module_slot:
             with until_round_is_needed(ctx):
                 self._optimizers(ctx)  # or one that is made with this trainer would count as kept
-                self._trainer(self._managed_module(ctx).restore(self._client_token), ctx)
+                self._make_trainer(self._managed_module(ctx).restore(self._client_token), ctx)
 
-    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+    def _make_trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
         return self._train(module, None, ctx)
 
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
-        trainer = self._trainer(module, ctx)
+        trainer = self._make_trainer(module, ctx)
         data = self._examples.as_returned(ctx)
         seed_globals(ctx.seed, ctx.round, ctx.silo)  # the script may have called seed_everything
         if is_data_module(data):
             trainer.fit(module, datamodule=data)
         else:
-            held = self._examples.test(ctx)
-            validates = _has(module, "validation_step") and _takes(module.validation_step, held)
-            validates = validates and self._held_out_count(held) > 0
-            trainer.fit(module, self._examples.train(ctx), (_several(held) or held) if validates else None)
-        held_out = {metric.meta.name for metric in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
-        logged = _logged(trainer).items()
-        return {name: value for name, value in logged if name not in held_out and not name.startswith(("val_", "val/"))}
+            held_out = self._examples.test(ctx)
+            can_validate = _overrides(module, "validation_step") and _accepts_loaders(module.validation_step, held_out)
+            val_loaders = None
+            if can_validate and self._held_out_count(held_out) > 0:
+                val_loaders = _unpack_loaders(held_out) or held_out
+            trainer.fit(module, self._examples.train(ctx), val_loaders)
+        # Lightning mixes the metrics of training and validation. Only the former belong to an update.
+        val_names = {metric.meta.name for metric in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
+        return {
+            name: value
+            for name, value in _read_logged_metrics(trainer).items()
+            if name not in val_names and not name.startswith(("val_", "val/"))
+        }
 
     def _call_evaluate(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
-        trainer = self._trainer(module, ctx)
+        trainer = self._make_trainer(module, ctx)
         data = self._examples.as_returned(ctx)
-        if not (_has(module, "validation_step") or _has(module, "test_step")):
+        validates = _overrides(module, "validation_step")
+        if not (validates or _overrides(module, "test_step")):
             raise Unsupported("the module has no `validation_step`; write one, or set spec.evaluation.everyRounds to 0")
-        step = module.validation_step if _has(module, "validation_step") else module.test_step
-        if not _takes(step, batches):
+        step = module.validation_step if validates else module.test_step
+        if not _accepts_loaders(step, batches):
             raise Unsupported(f"there are several held-out loaders; give `{step.__name__}` the argument dataloader_idx")
-        several = _several(batches)
-        if several:
-            batches = several
+        loaders = _unpack_loaders(batches)
+        if loaders:
+            batches = loaders
         if trainer.barebones:
             raise Unsupported("a Trainer with barebones=True logs no metrics; use logger=False instead")
-        repeats_hooks = _has(module, "validation_step") and trainer.limit_val_batches  # `fit` calls them too
+        # `fit` has called the validation hooks already, so counters that they change must not advance a second time.
+        repeats_hooks = validates and trainer.limit_val_batches
         notices: set[Remark] = set()
-        apart = numbers_put_back(module, notices) if repeats_hooks else contextlib.nullcontext()
+        restore_counters = numbers_put_back(module, notices) if repeats_hooks else contextlib.nullcontext()
         if not trainer.optimizers:
             trainer.optimizers = NoOptimizers()
             trainer.strategy.lr_scheduler_configs = NoOptimizers()
@@ -189,19 +200,27 @@ class LightningClient(TrainerClient):
         # The metrics count for all held-out examples.
         trainer.limit_val_batches = 1.0
         trainer.limit_test_batches = 1.0
-        measure = trainer.validate if _has(module, "validation_step") else trainer.test
-        with interruptible(), apart, _pooled_metrics(module) as pooled, noticing_counters(trainer, notices):
-            measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
-        logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
-        measured = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})
-        measured.remarks = tuple(sorted(notices))
-        return measured
+        run_evaluation = trainer.validate if validates else trainer.test
+        with (
+            interruptible(),
+            restore_counters,
+            _capture_pooled_metrics(module) as pooled,
+            noticing_counters(trainer, notices),
+        ):
+            run_evaluation(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
+        logged = _read_logged_metrics(trainer)
+        logged = _average_over_loaders(logged, [self._examples.count(loader) for loader in loaders])
+        # A pooled metric covers all examples only if it was logged once, and not for each batch.
+        metrics = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})
+        metrics.remarks = tuple(sorted(notices))
+        return metrics
 
     def _held_out_count(self, batches: Loader) -> int:
-        return sum(map(self._examples.count, _several(batches) or [batches]))
+        return sum(map(self._examples.count, _unpack_loaders(batches) or [batches]))
 
 
-def _checked(trainer: Any, module: Any) -> Any:
+def _prepare_trainer(trainer: Any, module: Any) -> Any:
+    """Returns the trainer without its default checkpoints. Raises ReturnError if it cannot train a round."""
     package = package_of(module)
     if package is None:
         raise ReturnError(
@@ -215,55 +234,54 @@ def _checked(trainer: Any, module: Any) -> Any:
         )
     if trainer.strategy.launcher is not None and not trainer.strategy.cluster_environment.creates_processes_externally:
         raise ReturnError("the Trainer would start processes of its own; give it devices=1")
-    unasked = [
-        callback for callback in trainer.checkpoint_callbacks if type(callback) is package.callbacks.ModelCheckpoint
-    ]
-    for callback in (callback for callback in unasked if callback.dirpath is None and callback.monitor is None):
-        trainer.callbacks.remove(callback)  # it would leave one more copy of the model in each round
+    for callback in list(trainer.checkpoint_callbacks):
+        is_builtin = type(callback) is package.callbacks.ModelCheckpoint
+        if is_builtin and callback.dirpath is None and callback.monitor is None:
+            trainer.callbacks.remove(callback)  # it would leave one more copy of the model in each round
     return trainer
 
 
-def _several(loaders: Loader) -> list[Loader]:
+def _unpack_loaders(loaders: Loader) -> list[Loader]:
     """Returns the loaders of a list or a dict of them; none if this is a single loader."""
-    parts = list(
-        loaders.values() if isinstance(loaders, Mapping) else loaders if isinstance(loaders, WholeDataset) else ()
-    )
-    return parts if parts and hasattr(parts[0], "dataset") else []
+    if not isinstance(loaders, Mapping | WholeDataset):
+        return []
+    items = list(loaders.values() if isinstance(loaders, Mapping) else loaders)
+    return items if items and hasattr(items[0], "dataset") else []
 
 
-def _takes(step: Callable[..., Any], loaders: Loader) -> bool:
+def _accepts_loaders(step: Callable[..., Any], loaders: Loader) -> bool:
     """Whether Lightning can call a step of the module with these loaders."""
     arguments = inspect.getfullargspec(inspect.unwrap(step))
-    return len(_several(loaders)) < 2 or "dataloader_idx" in arguments.args or arguments.varargs is not None
+    return len(_unpack_loaders(loaders)) < 2 or "dataloader_idx" in arguments.args or arguments.varargs is not None
 
 
-def _over_all_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str, Any]:
+def _average_over_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str, Any]:
     """Lightning logs ``name/dataloader_idx_0`` and so on. A name that each loader has gets its mean over the examples
-    of all of them. ``counts``: those of each loader."""
-    first = f"{OF_LOADER}0"
-    pooled = dict(logged)
-    for name in [name.removesuffix(first) for name in logged if name.endswith(first)]:
-        weights = {f"{name}{OF_LOADER}{number}": count for number, count in enumerate(counts) if count}
+    of all of them. ``counts``: those of each loader. With the counts 30 and 10, the values 1 and 5 give 2."""
+    first_suffix = f"{LOADER_SUFFIX}0"
+    metrics = dict(logged)
+    for name in [key.removesuffix(first_suffix) for key in logged if key.endswith(first_suffix)]:
+        weights = {f"{name}{LOADER_SUFFIX}{index}": count for index, count in enumerate(counts) if count}
         if weights and weights.keys() <= logged.keys():
-            mean = sum(float(pooled.pop(each)) * count for each, count in weights.items()) / sum(counts)
-            pooled.setdefault(name, mean)
-    return pooled
+            mean = sum(float(metrics.pop(key)) * count for key, count in weights.items()) / sum(counts)
+            metrics.setdefault(name, mean)
+    return metrics
 
 
 @contextlib.contextmanager
-def _pooled_metrics(module: Any) -> Iterator[dict[str, list[Pooled]]]:
+def _capture_pooled_metrics(module: Any) -> Iterator[dict[str, list[Pooled]]]:
     """Collects the results of `umbel.metrics` that the module logs, of which Lightning keeps only the number."""
-    found: dict[str, list[Pooled]] = {}
+    captured: dict[str, list[Pooled]] = {}
     original = module.log
 
-    def log(name: str, value: Any, *more: Any, **named: Any) -> None:
+    def log(name: str, value: Any, *args: Any, **kwargs: Any) -> None:
         if isinstance(value, Pooled):
-            found.setdefault(name, []).append(value)
-        original(name, value, *more, **named)
+            captured.setdefault(name, []).append(value)
+        original(name, value, *args, **kwargs)
 
     module.log = log
     try:
-        yield found
+        yield captured
     finally:
         del module.log
 
@@ -276,11 +294,11 @@ def _with_loader(data: Any, batches: Loader) -> Any:
     return other
 
 
-def _has(module: Any, method: str) -> bool:
+def _overrides(module: Any, method: str) -> bool:
     return getattr(type(module), method) is not getattr(package_of(module).LightningModule, method)
 
 
-def _logged(trainer: Any) -> dict[str, Any]:
+def _read_logged_metrics(trainer: Any) -> dict[str, Any]:
     """A value that is logged both by step and by epoch has three names; the plain one has the epoch's value."""
     logged = trainer.callback_metrics
     repeated = {f"{name}_{interval}" for name in logged for interval in ("step", "epoch")}

@@ -1,5 +1,8 @@
 """Lets a `Trainer` of Lightning report its steps, stop at the deadline, and go on where the last round ended.
 
+With max_epochs=2 and 5 rounds, the module sees one training of 10 epochs: `trainer.max_epochs` reads 10, and round 3
+runs the epochs 4 and 5. For that, a callback moves the new trainer's counters and schedules forward before it trains.
+
 Lightning has two import names with separate classes. This file imports neither, and uses that of the user's module.
 """
 
@@ -75,7 +78,7 @@ class TrainerLimits(NamedTuple):
 
 
 # The trainers that have trained, with the limits that they had then.
-_used: WeakKeyDictionary[Any, TrainerLimits] = WeakKeyDictionary()
+_used_trainers: WeakKeyDictionary[Any, TrainerLimits] = WeakKeyDictionary()
 
 
 def package_of(module: Any) -> Any:
@@ -96,12 +99,13 @@ def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) 
     configure = module.configure_callbacks
 
     def with_callback() -> list[Any]:
-        own = configure() or []
-        own = own if isinstance(own, Sequence) else [own]
-        if continued:  # here, because no callback has been set up yet
-            for follower in _within_a_round([*module.trainer.callbacks, *own], module):
-                callback.undo.callback(vars(follower).update, dict(vars(follower)))
-        return [*own, callback]
+        callbacks = configure() or []
+        callbacks = callbacks if isinstance(callbacks, Sequence) else [callbacks]
+        if continued:
+            # No callback has been set up yet, so these are the attributes to restore after the round.
+            for stateful in _find_per_round_callbacks([*module.trainer.callbacks, *callbacks], module):
+                callback.undo.callback(vars(stateful).update, dict(vars(stateful)))
+        return [*callbacks, callback]
 
     module.configure_callbacks = with_callback
     try:
@@ -141,11 +145,11 @@ def _callback_class(base: type) -> type:
 
 
 class RoundHooks:
-    """The hooks of the callback. ``undo`` gives a trainer that the script keeps its settings back."""
+    """The hooks of the callback. ``undo`` restores the trainer's settings afterwards, as the script may reuse it."""
 
     def __init__(self, ctx: Context, continued: bool, state: dict[str, Any]) -> None:
         self._state = state
-        self._at_start: list[bool] | None = None  # what is trainable
+        self._trainable_at_start: list[bool] | None = None
         self._accumulation: Accumulation | None = None
         self._stored_at_end: list[trainer_state.TrainerPart] = []
         self._callbacks: list[trainer_state.CallbackState] = []
@@ -153,10 +157,10 @@ class RoundHooks:
         self._ctx = ctx
         self._progress = ctx._progress
         self._continued = continued
-        self._limits = TrainerLimits(UNLIMITED, UNLIMITED)
-        self._left = math.inf  # steps
+        self._limits = TrainerLimits(UNLIMITED, UNLIMITED)  # of one round, as the user has set them
+        self._steps_left = math.inf
         self._global_step = 0
-        self._batches = math.inf  # of the first epoch
+        self._first_epoch_batches = math.inf
         self.undo = contextlib.ExitStack()
 
     def setup(self, trainer: Any, module: Any, stage: str) -> None:
@@ -167,55 +171,65 @@ class RoundHooks:
         trainers.delegate_steps(self._progress)
         limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
         self._limits = limits
-        if _used.get(trainer) == limits:
-            _rewind(trainer)
-        _used[trainer] = limits
+        if _used_trainers.get(trainer) == limits:  # a script that has raised the limits wants the trainer to continue
+            _reset_counters(trainer)
+        _used_trainers[trainer] = limits
         trainer.should_stop = False
         if not self._continued:
-            followers = _within_a_round(trainer.callbacks, module)
-            trainer_state.note_kept([*_own_callbacks(trainer, module), *followers], self._ctx)
+            per_round = _find_per_round_callbacks(trainer.callbacks, module)
+            trainer_state.note_kept([*_find_custom_callbacks(trainer, module), *per_round], self._ctx)
         else:  # `configure_optimizers` is to see the length of the whole job
             self._accumulation = Accumulation(trainer, self._state, self._ctx)
             self.undo.callback(limits.apply, trainer)
-            TrainerLimits(*(max(UNLIMITED, limit * trainers.total_rounds(self._ctx)) for limit in limits)).apply(
-                trainer
-            )
+            rounds = trainers.total_rounds(self._ctx)
+            job_limits = TrainerLimits(max(UNLIMITED, limits.epochs * rounds), max(UNLIMITED, limits.steps * rounds))
+            job_limits.apply(trainer)
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
+        """Finds where this round begins in the whole training, reports its planned steps, and resumes there."""
         epochs, steps = (math.inf if limit == UNLIMITED else limit for limit in self._limits)
-        self._batches = trainer.num_training_batches
-        counted = int(self._state.get(BATCHES, 0)) if math.isinf(trainer.num_training_batches) else 0
-        by_hooks = self._accumulation.by_epoch if self._accumulation else {}
-        course = Epochs(trainer, package_of(module), by_hooks, counted)
-        self._accumulation = None if course.accumulation else self._accumulation
-        past = course.after(trainers.rounds_before(self._ctx), epochs, steps) if self._continued else Position()
-        first = past.epochs + trainer.current_epoch
-        known = Epochs(trainer, package_of(module), by_hooks)  # a stream may have another length in this round
-        self._left = known.planned(first, epochs - trainer.current_epoch, steps - trainer.global_step)
-        planned = int(self._left) if math.isfinite(self._left) else 0
+        self._first_epoch_batches = trainer.num_training_batches
+        # A stream has no length, so the earlier rounds are measured by the batches that one of them has counted.
+        stream_batches = int(self._state.get(BATCHES, 0)) if math.isinf(trainer.num_training_batches) else 0
+        accumulation_by_epoch = self._accumulation.by_epoch if self._accumulation else {}
+        timeline = Epochs(trainer, package_of(module), accumulation_by_epoch, stream_batches)
+        if timeline.accumulation:  # a GradientAccumulationScheduler sets it, so it need not be recorded
+            self._accumulation = None
+        start = timeline.after(trainers.rounds_before(self._ctx), epochs, steps) if self._continued else Position()
+        first_epoch = start.epochs + trainer.current_epoch
+
+        # The plan does without that count, since a stream may have another length in this round.
+        this_round = Epochs(trainer, package_of(module), accumulation_by_epoch)
+        self._steps_left = this_round.planned(first_epoch, epochs - trainer.current_epoch, steps - trainer.global_step)
+        planned = int(self._steps_left) if math.isfinite(self._steps_left) else 0
         countable = module.automatic_optimization or math.isinf(steps)  # else a batch makes any number of steps
         self._expects_stop = trainers.stops_early([*trainer.callbacks, module], self._progress)
         self._progress.delegate(planned, countable and not self._expects_stop)
+
+        # Without shuffling, a round that reads a part of an epoch reads the same part each time.
         loader = trainer.train_dataloader
         in_order = hasattr(loader, "sampler") and may_be_ordered(loader)
         limited = trainer.num_training_batches < (length_of(loader) or math.inf)
-        if in_order and (limited or self._left < known.steps_of(first)):
+        if in_order and (limited or self._steps_left < this_round.steps_of(first_epoch)):
             self._progress.remarks += (SAME_ROWS,)
         if self._continued:
-            self._go_on(trainer, module, course, past, course.after(max(1, self._ctx.round), epochs, steps))
+            end = timeline.after(max(1, self._ctx.round), epochs, steps)
+            self._resume(trainer, module, timeline, start, end)
         self._global_step = trainer.global_step
 
-    def _go_on(self, trainer: Any, module: Any, course: Epochs, past: Position, end: Position) -> None:
+    def _resume(self, trainer: Any, module: Any, timeline: Epochs, start: Position, end: Position) -> None:
         """Puts the counters, the schedules and the frozen layers where the earlier rounds have left them."""
         if TRAINABLE in self._state:
             for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
                 parameter.requires_grad_(bool(trainable))
-        self.undo.enter_context(course.rewound_afterwards(module))
+        self.undo.enter_context(timeline.rewound_afterwards(module))
         changes = HookChanges(trainer, module, self._ctx, self._state)
-        course.replay(past, module)
-        if course.hook_failed:
+        # Schedulers and Lightning's own callbacks are replayed without data.
+        timeline.replay(start, module)
+        if timeline.hook_failed:
             self._progress.remarks += (OWN_STEP,)
-        changes.parts = self._parts(trainer, module, course)
+        # What the user's hooks have done cannot be replayed, and comes from the silo's state.
+        changes.parts = self._list_stateful_parts(trainer, module, timeline)
         averaging = package_of(module).callbacks.StochasticWeightAveraging
         if any(isinstance(callback, averaging) for callback in trainer.callbacks):  # it takes over the learning rate
             self._stored_at_end = changes.parts
@@ -223,53 +237,66 @@ class RoundHooks:
                 part.restore()
         else:
             changes.parts += [OwnSchedulers(module, n, self._state, self._ctx) for n in range(len(trainer.optimizers))]
-            self.undo.enter_context(changes.carried(past, end, bool(course.finetuning)))
-        self.undo.enter_context(_limits_shown(trainer))
-        self._at_start = None if course.finetuning else _trainable(module)
-        loop = trainer.fit_loop.epoch_loop
-        if MANUAL_STEPS in self._state:  # a missed round counts like the mean of the others
+            self.undo.enter_context(changes.carried(start, end, bool(timeline.finetuning)))
+        self.undo.enter_context(_show_job_limits(trainer))
+        self._trainable_at_start = None if timeline.finetuning else _requires_grad_flags(module)
+        # Under manual optimization, the steps do not follow from the batches. A missed round counts as an average one.
+        if MANUAL_STEPS in self._state:
             rounds, steps = map(int, self._state[MANUAL_STEPS])
-            past = past._replace(steps=steps * trainers.rounds_before(self._ctx) // rounds)
-            course.set_step(past.steps)
-        starts = zip(self._limits, (past.epochs, past.steps), strict=True)
-        TrainerLimits(*(limit if limit == UNLIMITED else limit + start for limit, start in starts)).apply(trainer)
-        for owner, name, start in ((trainer.fit_loop, "min_epochs", past.epochs), (loop, "min_steps", past.steps)):
-            least = getattr(owner, name)
-            if least:
-                self.undo.callback(setattr, owner, name, least)
-                setattr(owner, name, least + start)
-        self._progress.remarks += tuple(_not_continued(trainer, module))
-        if end.rest:
-            length = course.steps_of(end.epochs)
+            start = start._replace(steps=steps * trainers.rounds_before(self._ctx) // rounds)
+            timeline.set_step(start.steps)
+        self._shift_limits(trainer, start)
+        self._progress.remarks += tuple(_report_resets(trainer, module))
+        if end.rest:  # the round ends within an epoch
+            length = timeline.steps_of(end.epochs)
             if math.isfinite(length):
-                self._progress.remarks += tuple(_out_of_step(trainer, module, int(length), self._limits.steps))
+                self._progress.remarks += tuple(_report_partial_epoch(trainer, module, int(length), self._limits.steps))
 
-    def _parts(self, trainer: Any, module: Any, course: Epochs) -> list[trainer_state.TrainerPart]:
-        where = (self._state, self._ctx)
-        numbers = range(0 if course.finetuning else len(trainer.optimizers))
-        own = _own_callbacks(trainer, module)
+    def _shift_limits(self, trainer: Any, start: Position) -> None:
+        """Makes the round's limits count from ``start``: after 4 epochs, max_epochs=2 becomes 6."""
+        epochs, steps = self._limits
+        max_epochs = UNLIMITED if epochs == UNLIMITED else epochs + start.epochs
+        max_steps = UNLIMITED if steps == UNLIMITED else steps + start.steps
+        TrainerLimits(max_epochs, max_steps).apply(trainer)
+        for loop, name, offset in (
+            (trainer.fit_loop, "min_epochs", start.epochs),
+            (trainer.fit_loop.epoch_loop, "min_steps", start.steps),
+        ):
+            minimum = getattr(loop, name)
+            if minimum:
+                self.undo.callback(setattr, loop, name, minimum)
+                setattr(loop, name, minimum + offset)
+
+    def _list_stateful_parts(self, trainer: Any, module: Any, timeline: Epochs) -> list[trainer_state.TrainerPart]:
+        state = self._state
+        ctx = self._ctx
+        # A finetuning callback adds its parameter groups again when it is replayed.
+        optimizer_indices = range(0 if timeline.finetuning else len(trainer.optimizers))
+        custom = _find_custom_callbacks(trainer, module)
         base = package_of(module).Callback
-        self._callbacks = list(trainer_state.of_callbacks(own, base, lambda: trainer_state.count_hooks(module), *where))
+        self._callbacks = list(
+            trainer_state.of_callbacks(custom, base, lambda: trainer_state.count_hooks(module), state, ctx)
+        )
         return [
-            trainer_state.LossScale(trainer.precision_plugin, *where),
+            trainer_state.LossScale(trainer.precision_plugin, state, ctx),
             *self._callbacks,
-            *(AddedParameters(module, number, self.undo, *where) for number in numbers),
+            *(AddedParameters(module, index, self.undo, state, ctx) for index in optimizer_indices),
             *filter(None, [self._accumulation]),
-            UnsavedChanges(module, *where),
-            EarlierMetrics(trainer, self.undo, *where),
-            ReloadedLoader(course, *where),
+            UnsavedChanges(module, state, ctx),
+            EarlierMetrics(trainer, self.undo, state, ctx),
+            ReloadedLoader(timeline, state, ctx),
         ]
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
-        if trainer.num_training_batches != self._batches:
+        if trainer.num_training_batches != self._first_epoch_batches:
             self._drop_plan()
             if self._continued and OTHER_LENGTH not in self._progress.remarks:
                 self._progress.remarks += (OTHER_LENGTH,)
 
     def _drop_plan(self) -> None:
-        """An epoch has other steps than planned."""
+        """Called if an epoch has other steps than planned. Only ``max_steps`` then still fixes the round's length."""
         if self._limits.steps == UNLIMITED:
-            self._left = math.inf
+            self._steps_left = math.inf
             self._progress.delegate(None, certain=False)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
@@ -288,8 +315,8 @@ class RoundHooks:
             for callback in self._callbacks:  # any of them may have done it, and would stop each later round at once
                 callback.note_stop()
                 callback.store()
-        if self._at_start not in (None, _trainable(module)):
-            self._state[TRAINABLE] = np.array(_trainable(module), np.uint8)
+        if self._trainable_at_start not in (None, _requires_grad_flags(module)):
+            self._state[TRAINABLE] = np.array(_requires_grad_flags(module), np.uint8)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
         if self._accumulation and self._accumulation.note(trainer.current_epoch, at_start=index == 0):
@@ -298,8 +325,9 @@ class RoundHooks:
         if step == self._global_step and module.automatic_optimization:
             return  # the gradients are still accumulated
         self._global_step = step
-        self._left -= 1
-        if self._progress.trainer_step(last=self._left == 0):
+        self._steps_left -= 1
+        if self._progress.trainer_step(last=self._steps_left == 0):
+            # The deadline has come. Lightning ignores `should_stop` until these minimums are reached.
             for owner, name in ((trainer.fit_loop, "min_epochs"), (trainer.fit_loop.epoch_loop, "min_steps")):
                 self.undo.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, 0)
@@ -307,63 +335,64 @@ class RoundHooks:
 
 
 @contextlib.contextmanager
-def _limits_shown(trainer: Any) -> Iterator[None]:
+def _show_job_limits(trainer: Any) -> Iterator[None]:
     """Lets the trainer go on showing its present limits, those of the whole job, while its loops get those at which the
     round ends. ``estimated_stepping_batches`` is computed from what it shows."""
-    kind: type = type(trainer)
+    trainer_class: type = type(trainer)
     trainer._umbel_limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
-    trainer.__class__ = _showing_limits(kind)
+    trainer.__class__ = _subclass_with_job_limits(trainer_class)
     try:
         yield
     finally:
-        trainer.__class__ = kind
+        trainer.__class__ = trainer_class
         del trainer._umbel_limits
 
 
 @cache
-def _showing_limits(kind: type) -> type:
+def _subclass_with_job_limits(base: type) -> type:
+    """The two limits are read-only properties, which only a subclass can replace."""
     shown = {"max_epochs": "_umbel_limits.epochs", "max_steps": "_umbel_limits.steps"}
-    return type(kind.__name__, (kind,), {name: property(attrgetter(path)) for name, path in shown.items()})
+    return type(base.__name__, (base,), {name: property(attrgetter(path)) for name, path in shown.items()})
 
 
-def _trainable(module: Any) -> list[bool]:
+def _requires_grad_flags(module: Any) -> list[bool]:
     return [parameter.requires_grad for parameter in module.parameters()]
 
 
-def _own_callbacks(trainer: Any, module: Any) -> list[Any]:
+def _find_custom_callbacks(trainer: Any, module: Any) -> list[Any]:
     """Returns the callbacks that build on none of Lightning's."""
     package = package_of(module)
-    kinds = [kind for kind in vars(package.callbacks).values() if isinstance(kind, type)]
-    shipped = (RoundHooks, *(kind for kind in kinds if kind is not package.Callback))
-    return [callback for callback in trainer.callbacks if not isinstance(callback, shipped)]
+    classes = [value for value in vars(package.callbacks).values() if isinstance(value, type)]
+    builtin = (RoundHooks, *(cls for cls in classes if cls is not package.Callback))
+    return [callback for callback in trainer.callbacks if not isinstance(callback, builtin)]
 
 
-def _not_continued(trainer: Any, module: Any) -> Iterator[Remark]:
+def _report_resets(trainer: Any, module: Any) -> Iterator[Remark]:
     """Yields a notice for each scheduler and callback that begins again in each round."""
     for config in trainer.lr_scheduler_configs:
         if config.reduce_on_plateau:
             yield trainers.begins_again(config.scheduler)
-    yield from map(trainers.begins_again, _within_a_round(trainer.callbacks, module))
+    yield from map(trainers.begins_again, _find_per_round_callbacks(trainer.callbacks, module))
     if any(isinstance(callback, package_of(module).callbacks.ModelPruning) for callback in trainer.callbacks):
         yield PRUNING
 
 
-def _out_of_step(trainer: Any, module: Any, length: int, steps: int) -> Iterator[Remark]:
+def _report_partial_epoch(trainer: Any, module: Any, length: int, steps: int) -> Iterator[Remark]:
     """Yields a notice if something acts by the epoch, which has ``length`` steps, and the rounds do not fit it."""
     package = package_of(module)
-    owners = [(callback, package.Callback) for callback in _own_callbacks(trainer, module)]
+    owners = [(callback, package.Callback) for callback in _find_custom_callbacks(trainer, module)]
     names = []
     if length % steps:  # else each epoch ends with a round, and these act once and on time
         shipped = (package.callbacks.BaseFinetuning, package.callbacks.GradientAccumulationScheduler)
         owners += [(callback, package.Callback) for callback in trainer.callbacks if isinstance(callback, shipped)]
         owners.append((module, package.LightningModule))
-        names = [type(one.scheduler).__name__ for one in trainer.lr_scheduler_configs if one.interval == "epoch"]
-    names += [
-        f"{type(owner).__name__}.{hook}"
-        for owner, base in owners
-        for hook in EPOCH_HOOKS
-        if getattr(type(owner), hook) is not getattr(base, hook)
-    ]
+        for config in trainer.lr_scheduler_configs:
+            if config.interval == "epoch":
+                names.append(type(config.scheduler).__name__)
+    for owner, base in owners:
+        for hook in EPOCH_HOOKS:
+            if getattr(type(owner), hook) is not getattr(base, hook):
+                names.append(f"{type(owner).__name__}.{hook}")
     if names:
         yield Remark(
             "part of an epoch",
@@ -372,7 +401,7 @@ def _out_of_step(trainer: Any, module: Any, length: int, steps: int) -> Iterator
         )
 
 
-def _within_a_round(callbacks: Sequence[Any], module: Any) -> list[Any]:
+def _find_per_round_callbacks(callbacks: Sequence[Any], module: Any) -> list[Any]:
     """Returns the callbacks whose state ends with the round.
 
     If a script makes one only once, it has to be reset. Its best score would otherwise stop the training of the next
@@ -383,7 +412,7 @@ def _within_a_round(callbacks: Sequence[Any], module: Any) -> list[Any]:
     return [callback for callback in callbacks if isinstance(callback, kinds)]
 
 
-def _rewind(trainer: Any) -> None:
+def _reset_counters(trainer: Any) -> None:
     """A trainer that has reached its limits would return at once in each later round."""
     loop = trainer.fit_loop.epoch_loop
     trainer.fit_loop.epoch_progress.reset()
