@@ -24,11 +24,10 @@ from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of
 
 NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_input_tokens_seen")  # ends of names
-OWN_SHARDS = "is_distributed_loading_by_transformers"  # a Trainer neither moves nor wraps a model with this mark
+ALREADY_SHARDED = "is_distributed_loading_by_transformers"  # a Trainer neither moves nor wraps a model with this mark
 
-_references: WeakKeyDictionary[ManagedModule, ReferenceWeights] = (
-    WeakKeyDictionary()
-)  # virtual clients may share a module
+# By module and not by client, since virtual clients may share a module.
+_references: WeakKeyDictionary[ManagedModule, ReferenceWeights] = WeakKeyDictionary()
 
 
 class ReferenceWeights:
@@ -37,7 +36,7 @@ class ReferenceWeights:
     Such a trainer takes its reference from the model that it gets when it is made. Each call makes a new trainer, so
     the reference would be the current model, and the loss of every evaluation would be that of no training at all.
 
-    The trainable weights of a module as its factory made it. They are kept only if the trainer has a reference.
+    So this holds the trainable weights as the factory made them, and swaps them in while a trainer is constructed.
     """
 
     def __init__(self, module: torch.nn.Module) -> None:
@@ -45,8 +44,9 @@ class ReferenceWeights:
         self._adapters = set(getattr(module, "peft_config", ()))
         self._needed: bool | None = None  # unknown before the first trainer
 
-    def trainer(self, make: Callable[[], Any], restore: Callable[[], torch.nn.Module]) -> Any:
+    def make_trainer(self, make: Callable[[], Any], restore: Callable[[], torch.nn.Module]) -> Any:
         """Returns the result of ``make``. ``restore`` removes from the module what a trainer has added."""
+        # Only a trainer shows whether it has a reference. If the first has one, it is discarded and made again below.
         if not self._needed:
             trainer = make()
             self._needed = bool(self._weights) and hasattr(trainer, "ref_model")
@@ -58,8 +58,8 @@ class ReferenceWeights:
         for name in adapters.keys() - self._adapters:  # peft still lists the last trainer's reference adapter
             del adapters[name]
         current = {parameter: parameter.data for parameter in self._weights}
-        for parameter, first in self._weights.items():
-            parameter.data = first.to(parameter.device, copy=True)
+        for parameter, initial in self._weights.items():
+            parameter.data = initial.to(parameter.device, copy=True)
         try:
             return make()
         finally:
@@ -142,37 +142,38 @@ class TransformersClient(TrainerClient):
     """
 
     def __init__(self, model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
+        # There is no `train` or `evaluate` of the user's. In their place, the base class keeps the trainer's factory.
         super().__init__(model, trainer, trainer, examples)
         self._examples = RowExamples(examples)
         self._knows_round = gets_context(trainer)
-        self._evaluated: int | None = None  # rows of the trainer's own held-out data
+        self._evaluated_rows: int | None = None  # of the trainer's own held-out data
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
-        """The trainer may have got another split, or a part of one. Under differential privacy it got one example."""
-        found = super().evaluate(parameters, ctx)
-        if ctx._dp_sgd is not None:
-            return found
-        return Evaluation(self._evaluated or found.num_examples, found.metrics)
+        evaluation = super().evaluate(parameters, ctx)
+        if ctx._dp_sgd is not None:  # the rows were counted one by one
+            return evaluation
+        # The user may have given the trainer another split than the held-out one, or a part of it.
+        return Evaluation(self._evaluated_rows or evaluation.num_examples, evaluation.metrics)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        self._reference(ctx)
+        self._capture_reference(ctx)
         return super()._fit(parameters, ctx)
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        """Under differential privacy, the rows that are taken apart are those that the trainer has prepared."""
+        """Under differential privacy, evaluates the trainer's own, tokenized rows one at a time."""
         if ctx._dp_sgd is None:
             return self._measure(parameters, batches, ctx)
-        self._reference(ctx)
+        self._capture_reference(ctx)
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token).eval()
         managed.load(parameters)
-        return evaluate_rows(self._trainer(module, ctx), batches, ctx._dp_sgd.metrics)
+        return evaluate_rows(self._make_trainer(module, ctx), batches, ctx._dp_sgd.metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        self._reference(ctx)
+        self._capture_reference(ctx)
         return super()._measure(parameters, batches, ctx)
 
-    def _reference(self, ctx: Context) -> ReferenceWeights:
+    def _capture_reference(self, ctx: Context) -> ReferenceWeights:
         """The first call has to come before the module gets the weights of a round."""
         managed = self._managed_module(ctx)
         if managed not in _references:
@@ -180,37 +181,40 @@ class TransformersClient(TrainerClient):
         return _references[managed]
 
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
-        trainer = self._trainer(module, ctx)
-        create = trainer.create_scheduler
-        stopping = [
-            callback for callback in trainer.callback_handler.callbacks if isinstance(callback, EarlyStoppingCallback)
-        ]
-        best = ["load_best_model_at_end"] if trainer.args.load_best_model_at_end else []
-        ctx._progress.remarks += tuple(map(trainers.begins_again, [*stopping, *best]))
+        trainer = self._make_trainer(module, ctx)
+        create_scheduler = trainer.create_scheduler
+        for callback in trainer.callback_handler.callbacks:
+            if isinstance(callback, EarlyStoppingCallback):
+                ctx._progress.remarks += (trainers.begins_again(callback),)
+        if trainer.args.load_best_model_at_end:
+            ctx._progress.remarks += (trainers.begins_again("load_best_model_at_end"),)
 
-        def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:
-            create(num_training_steps * trainers.total_rounds(ctx), optimizer)
+        # With 100 steps a round and 5 rounds, round 3 gets a schedule of 500 steps that stands at step 200.
+        def create_job_scheduler(num_training_steps: int, optimizer: Any = None) -> Any:
+            create_scheduler(num_training_steps * trainers.total_rounds(ctx), optimizer)
             earlier_steps = num_training_steps * trainers.rounds_before(ctx)
             trainers.fast_forward_scheduler(trainer.lr_scheduler, earlier_steps, ctx._progress)
             return trainer.lr_scheduler
 
-        trainer.create_scheduler = over_all_rounds
+        trainer.create_scheduler = create_job_scheduler
         try:
             with (
-                trainer_counters.continued(trainer, ctx, self._knows_round) as of_job,
-                trainer_callbacks.continued(trainer, of_job, self._state, ctx),
-                trainer_subclass.training(trainer, None if self._knows_round else of_job, self._state, ctx),
+                trainer_counters.continued(trainer, ctx, self._knows_round) as job_counters,
+                trainer_callbacks.continued(trainer, job_counters, self._state, ctx),
+                trainer_subclass.training(trainer, None if self._knows_round else job_counters, self._state, ctx),
             ):
                 return trainer.model, trainer.train().training_loss
         finally:
             del trainer.create_scheduler
 
     def _call_evaluate(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
-        trainer = self._trainer(module, ctx)
+        trainer = self._make_trainer(module, ctx)
         trainer_subclass.restore_counters(trainer, ctx)
         held_out = trainer.eval_dataset
+        # Use the trainer's tokenized form of `batches`. They are the training data if a strategy asks for that loss.
         prepared = held_out if batches is self._examples.test(ctx) else trainer.train_dataset
-        self._evaluated = None if prepared is None or getattr(trainer.args, "packing", False) else length_of(prepared)
+        is_packed = getattr(trainer.args, "packing", False)  # a row then holds several examples
+        self._evaluated_rows = None if prepared is None or is_packed else length_of(prepared)
         trainer.eval_dataset = prepared  # TRL would prepare an argument once more, and pack packed rows again
         try:
             measured = trainer.evaluate(batches) if prepared is None else trainer.evaluate()
@@ -218,8 +222,8 @@ class TransformersClient(TrainerClient):
             trainer.eval_dataset = held_out
         return {name: value for name, value in measured.items() if not name.endswith(NO_METRICS)}
 
-    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
-        trainer = self._reference(ctx).trainer(
+    def _make_trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+        trainer = self._capture_reference(ctx).make_trainer(
             lambda: self._train(module, self._examples.as_returned(ctx), ctx),
             lambda: self._managed_module(ctx).restore(self._client_token),
         )
@@ -247,19 +251,19 @@ class ParallelTrainerClient(ParallelClient, TransformersClient):
 
         wrapped = super()._wrap(module, ctx)
         if isinstance(module, FSDPModule):
-            setattr(type(module), OWN_SHARDS, True)  # FSDP's subclass, since the model's own property is read-only
+            setattr(type(module), ALREADY_SHARDED, True)  # FSDP's subclass, since the model's own property is read-only
             if hasattr(module, "generate"):
                 register_fsdp_forward_method(module, "generate")
         return wrapped
 
-    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+    def _make_trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
         if ctx.world_size == 1:
-            return super()._trainer(module, ctx)
+            return super()._make_trainer(module, ctx)
         gc.collect()  # frees the last trainer's optimizer and DDP wrapper, which are in reference cycles
-        trainer = super()._trainer(module, ctx)
+        trainer = super()._make_trainer(module, ctx)
         if trainer.args.world_size != ctx.world_size:
             raise Unsupported("the TrainingArguments do not know of the other ranks; make them inside `trainer`")
-        if getattr(module, OWN_SHARDS, False):
+        if getattr(module, ALREADY_SHARDED, False):
             if hasattr(trainer, "ref_model"):
                 raise Unsupported('a trainer with a reference model is incompatible with FSDP; use parallel="ddp"')
             if trainer.args.save_strategy != "no":

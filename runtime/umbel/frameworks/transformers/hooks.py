@@ -21,9 +21,9 @@ from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.steps import SAME_ROWS, Progress
 
 # accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
-SEEDS_A_CALL = 1_009
-SEEDS_A_ROUND = 1_000_003
-SEEDS_A_JOB = 2_654_435_761
+STEP_STRIDE = 1_009
+ROUND_STRIDE = 1_000_003
+JOB_STRIDE = 2_654_435_761
 
 
 class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
@@ -59,19 +59,21 @@ def attached(ctx: Context) -> Iterator[None]:
     original = Trainer.train
 
     @functools.wraps(original)
-    def train(trainer: Any, *arguments: Any, **named: Any) -> Any:
+    def train(trainer: Any, *args: Any, **kwargs: Any) -> Any:
         trainers.delegate_steps(ctx._progress)
         trainer.train_dataset = unwrapped(trainer.train_dataset)
+        # A stream starts again in each round, so `max_steps` takes its first rows each time.
         if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
             ctx._progress.remarks += (SAME_ROWS,)
+        # `umbel.transformers.federate` patches this method. Without it, the script runs the trainer in its own `train`.
         if "on_train_end" not in vars(trainer.callback_handler):  # else `trainer_callbacks` carries them
             note_kept(own_callbacks(trainer), ctx)
         stops_early = trainers.stops_early(trainer.callback_handler.callbacks, ctx._progress)
         deadline = DeadlineCallback(ctx._progress, certain=not stops_early)
         trainer.add_callback(deadline)
         try:
-            with _reseeded(trainer, ctx):
-                return original(trainer, *arguments, **named)
+            with _shift_seeds(trainer, ctx):
+                return original(trainer, *args, **kwargs)
         finally:
             trainer.remove_callback(deadline)
 
@@ -83,11 +85,12 @@ def attached(ctx: Context) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _reseeded(trainer: Any, ctx: Context) -> Iterator[None]:
-    """Shifts the trainer's seeds. The first training of a job with seed 0 is that of the plain script."""
-    shift = ctx.seed * SEEDS_A_JOB + trainers.rounds_before(ctx) * SEEDS_A_ROUND + ctx._progress.done * SEEDS_A_CALL
-    places = [(trainer.args, "seed"), (trainer.args, "data_seed"), (trainer.accelerator.dataloader_config, "data_seed")]
-    seeds = [(owner, name, seed) for owner, name in places if (seed := getattr(owner, name, None)) is not None]
+def _shift_seeds(trainer: Any, ctx: Context) -> Iterator[None]:
+    """Gives each training other seeds, or every round would shuffle alike. The first training of a job with seed 0 is
+    that of the plain script."""
+    shift = ctx.seed * JOB_STRIDE + trainers.rounds_before(ctx) * ROUND_STRIDE + ctx._progress.done * STEP_STRIDE
+    fields = [(trainer.args, "seed"), (trainer.args, "data_seed"), (trainer.accelerator.dataloader_config, "data_seed")]
+    seeds = [(owner, name, seed) for owner, name in fields if (seed := getattr(owner, name, None)) is not None]
     for owner, name, seed in seeds:
         setattr(owner, name, (seed + shift) % 2**32)
     set_seed(trainer.args.seed)
