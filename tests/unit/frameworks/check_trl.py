@@ -14,7 +14,7 @@ from trl import DPOConfig, DPOTrainer, SFTConfig, SFTTrainer
 
 import umbel
 
-from .silo import Silo
+from .silo import Silo, Steps, all_done
 
 pytestmark = pytest.mark.filterwarnings("default")
 
@@ -80,9 +80,9 @@ def test_three_rounds_equal_one_training_of_three_times_the_length(case):
     untrained = plain.evaluate()["eval_loss"]
     plain.train()
     silo = Silo(script.app(network, 2), rounds=3)
-    assert [silo.train(), silo.train()] == [(2, 2, False)] * 2
+    assert [silo.train(), silo.train()] == [all_done(2), all_done(2)]
     silo.app = script.app(network, 2)  # the silo restarts
-    assert silo.train() == (2, 2, False)
+    assert silo.train() == all_done(2)
     silo.assert_equals(plain.model.state_dict())
     assert silo.evaluate()["loss"] == pytest.approx(plain.evaluate()["eval_loss"])
     assert silo.evaluate()["loss"] < untrained - 0.01
@@ -99,7 +99,7 @@ def test_a_cut_sends_what_the_plain_script_had(kind):
     plain.add_callback(AtTwo())
     plain.train()
     silo = Silo(script.app(lora, 6))
-    assert silo.train(cut_at=2) == (2, 6, True)
+    assert silo.train(cut_at=2) == Steps(done=2, planned=6, partial=True)
     assert all("lora_" in name for name in silo.model)
     silo.assert_equals(plain.model.state_dict())
 

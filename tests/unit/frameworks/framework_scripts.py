@@ -11,6 +11,7 @@ from torch.utils.data import DataLoader
 
 import umbel
 
+from .silo import unused
 from .torch_scripts import (
     LOADER,
     ROUNDS,
@@ -195,7 +196,7 @@ class Keras:
 
     def app(self):
         train = self.fit_round if self.counts_epochs else self.fit
-        return umbel.keras.federate(self.model, train, max, lambda: ((X, Y), None))
+        return umbel.keras.federate(self.model, train, unused, lambda: ((X, Y), None))
 
 
 def with_own_callback(rate):
@@ -233,4 +234,4 @@ class Jax:
         return parameters
 
     def app(self):
-        return umbel.jax.federate({"w": np.ones((2, 1), np.float32)}, self.epoch, max, lambda: ([(X, Y)] * 2, None))
+        return umbel.jax.federate({"w": np.ones((2, 1), np.float32)}, self.epoch, unused, lambda: ([(X, Y)] * 2, None))

@@ -8,6 +8,8 @@ import numpy as np
 
 import umbel
 
+from .silo import unused
+
 EPOCHS = 4
 X = np.linspace(-1, 1, 8, dtype=np.float32).reshape(4, 2)
 Y = X.sum(axis=1, keepdims=True) + 1
@@ -38,7 +40,7 @@ class KerasLoop:
         return dict(zip(("out.kernel", "out.bias"), self.model.get_weights(), strict=True))
 
     def app(self):
-        return umbel.keras.federate(self.model, self.train, max, lambda: ((X, Y), None))
+        return umbel.keras.federate(self.model, self.train, unused, lambda: ((X, Y), None))
 
 
 class KerasFit(KerasLoop):
@@ -143,7 +145,7 @@ class JaxMomentum:
         return parameters
 
     def app(self):
-        return umbel.jax.federate(self.first, self.train, max, lambda: ((X, Y), None))
+        return umbel.jax.federate(self.first, self.train, unused, lambda: ((X, Y), None))
 
 
 SCRIPTS = {

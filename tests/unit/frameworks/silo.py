@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import numpy as np
 
 from umbel import Context
@@ -11,9 +13,29 @@ from umbel.sdk.seeding import seed_globals
 from umbel.sdk.steps import Progress
 
 
+class Steps(NamedTuple):
+    """What a training reports. ``planned`` is 0 if it is not certain, and ``partial`` means that a deadline cut it."""
+
+    done: int
+    planned: int
+    partial: bool
+
+
+def all_done(count):
+    return Steps(done=count, planned=count, partial=False)
+
+
+def unused(model, batches):
+    """Stands in for a `train` or an `evaluate` that a test does not need."""
+    raise NotImplementedError
+
+
 class Silo:
     def __init__(self, app, local=(), name="a", **settings):
-        self.app, self.name, self.settings, self.round = app, name, settings, 0
+        self.app = app
+        self.name = name
+        self.settings = settings  # further arguments of each Context
+        self.round = 0
         self.model = make(app, 0, settings.get("config", {}), local).arrays
 
     def context(self, **more):
@@ -21,14 +43,14 @@ class Silo:
         return Context(silo=self.name, round=self.round, **self.settings, **more)
 
     def train(self, cut_at=None):
-        """Returns (finished steps, planned steps, whether the work is partial)."""
+        """Trains one round, whose deadline comes after ``cut_at`` steps."""
         self.round += 1
         self.progress = progress = Progress(ask=lambda: cut_at is not None and progress.done >= cut_at)
         update = self.app.fit(self.model, self.context(_progress=progress))
         progress.close()
         self.model = {name: np.array(array) for name, array in update.parameters.items()}
-        self.metrics = valid_metrics(update.metrics, {}, "fit")[0]
-        return progress.done, progress.planned, progress.partial
+        self.metrics, _ = valid_metrics(update.metrics, {}, "fit")
+        return Steps(progress.done, progress.planned, progress.partial)
 
     def evaluate(self):
         return valid_metrics(self.app.evaluate(self.model, self.context()).metrics, {}, "evaluate")[0]

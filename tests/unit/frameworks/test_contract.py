@@ -40,7 +40,7 @@ from .framework_scripts import (
     with_a_mode,
     with_own_callback,
 )
-from .silo import Silo
+from .silo import Silo, unused
 from .torch_scripts import (
     LOADER,
     ROUNDS,
@@ -239,7 +239,7 @@ def test_the_rate_of_a_hook_outlasts_a_missed_round_or_is_lost_with_a_notice(sch
 
 def test_the_plan_counts_the_steps_of_the_rounds_own_accumulation():
     silo = Silo(SCRIPTS["Lightning, GradientAccumulationScheduler"]().app(), rounds=ROUNDS)
-    assert [silo.train(cut_at=1)[1] for _ in range(ROUNDS)] == [2, 3, 3, 2]
+    assert [silo.train(cut_at=1).planned for _ in range(ROUNDS)] == [2, 3, 3, 2]
 
 
 def with_keras_callback():
@@ -303,7 +303,7 @@ def test_what_does_not_go_on_over_the_rounds_trains_with_a_notice(script, notice
 def test_keras_says_that_the_epochs_go_on_if_a_round_has_several():
     script = Keras(rate=lambda epoch: 0.1 / (1 + epoch))
     silo = Silo(
-        umbel.keras.federate(script.model, lambda m, d: script.fit(m, d, epochs=2), max, lambda: ((X, Y), None)),
+        umbel.keras.federate(script.model, lambda m, d: script.fit(m, d, epochs=2), unused, lambda: ((X, Y), None)),
         state={},
     )
     assert [silo.train() and silo.notices for _ in range(2)] == [[], ["continued epochs"]]

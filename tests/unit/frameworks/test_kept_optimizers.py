@@ -30,6 +30,7 @@ def script(lazy=False, momentum=0.5):
 
 
 def trained(silo):
+    """Trains one round and returns the weight. With a momentum of 0.5, it grows by 1, then 1.5, then 1.75."""
     silo.train()
     return silo.model["w"].item()
 
@@ -50,8 +51,10 @@ def test_an_attempt_that_was_not_committed_leaves_no_trace():
 
 
 def test_plain_sgd_stores_nothing():
-    silo = Silo(script(momentum=0), state=(state := {}))
-    assert ([trained(silo), trained(silo)], state) == ([1, 2], {})
+    state = {}
+    silo = Silo(script(momentum=0), state=state)
+    assert [trained(silo), trained(silo)] == [1, 2]
+    assert state == {}
 
 
 def numbered(app, count):
@@ -147,7 +150,11 @@ def test_an_optimizer_that_each_call_replaces_is_stored_only_until_that_is_seen(
         descend(model, batches, model.optimizer)
 
     silo = Silo(federated(train), state=(state := {}))
-    assert [(trained(silo), bool(state)) for _ in range(3)] == [(1, True), (2, False), (3, False)]
+    assert trained(silo) == 1
+    assert state, "after one call, the optimizer may still be a kept one"
+    for weight in (2, 3):
+        assert trained(silo) == weight
+        assert not state
     assert [trained(silo) for silo in numbered(federated(train), 2) * 2] == [1, 1, 2, 2]
 
 
@@ -253,7 +260,12 @@ def halving_in_evaluate():
     model = torch.nn.ParameterDict({"w": torch.zeros(1)})
     optimizer = torch.optim.SGD(model.parameters(), lr=1)
     scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
-    return federated(lambda m, b: descend(m, b, optimizer), lambda *_: scheduler.step() or {"loss": 0}, model)
+
+    def evaluate(model, batches):
+        scheduler.step()
+        return {"loss": 0}
+
+    return federated(lambda m, b: descend(m, b, optimizer), evaluate, model)
 
 
 def test_each_rounds_evaluation_steps_the_silos_own_scheduler_once(tmp_path_factory):

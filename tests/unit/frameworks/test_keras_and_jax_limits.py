@@ -13,7 +13,7 @@ import pytest
 import umbel
 
 from .keras_and_jax_scripts import CountingCallback, JaxMomentum, KerasLoop, OptimizerOutside, Trace, X, Y
-from .silo import Silo
+from .silo import Silo, unused
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
@@ -191,7 +191,9 @@ def test_fednova_checks_an_optimizer_that_train_creates(kind, notices):
         for _ in batches:
             optimizer.apply([weight - 3 for weight in model.weights], model.weights)
 
-    silo = Silo(umbel.keras.federate(KerasLoop().model, train, max, lambda: ([(X, Y)] * 3, None)), strategy="FedNova")
+    silo = Silo(
+        umbel.keras.federate(KerasLoop().model, train, unused, lambda: ([(X, Y)] * 3, None)), strategy="FedNova"
+    )
     for _ in range(2):
         silo.train()
         assert silo.notices == notices
@@ -244,9 +246,11 @@ def test_a_step_on_tensorflow_ends_the_epoch_when_no_batch_is_left(monkeypatch):
             model.train_function(iterator)
         pytest.fail("the epoch went on without batches")
 
-    seen, silo = [], Silo(umbel.keras.federate(KerasLoop().model, train, max, lambda: ([(X, Y)] * 3, None)))
+    seen = []
+    silo = Silo(umbel.keras.federate(KerasLoop().model, train, unused, lambda: ([(X, Y)] * 3, None)))
     monkeypatch.setattr(keras.backend, "backend", lambda: "tensorflow")
-    assert (silo.train(cut_at=2)[0], len(seen)) == (2, 2)
+    assert silo.train(cut_at=2).done == 2
+    assert len(seen) == 2
     assert "make_train_function" not in vars(keras.Model)
 
 
@@ -275,7 +279,7 @@ def test_silos_do_not_share_a_state_in_a_dict_that_train_replaces():
         kept = {"state": Trace(kept["state"].count + 1, ())}
         return {"w": kept["state"].count}
 
-    app = umbel.jax.federate({"w": 0.0}, train, max, lambda: ((X, Y),) * 2)
+    app = umbel.jax.federate({"w": 0.0}, train, unused, lambda: ((X, Y),) * 2)
     silos = [Silo(app, name=name, state={}) for name in "ab"]
     for silo in silos * 2:
         silo.train()
@@ -291,7 +295,7 @@ def test_a_state_lasts_if_train_writes_a_plain_number_into_it():
         state.velocity["rate"] = float(state.velocity["rate"]) / 2
         return {"w": state.velocity["rate"]}
 
-    app = umbel.jax.federate({"w": 0.0}, train, max, lambda: ((X, Y),) * 2)
+    app = umbel.jax.federate({"w": 0.0}, train, unused, lambda: ((X, Y),) * 2)
     silos = [Silo(app, name=name, state={}) for name in "ab"]
     for silo in silos * 2:
         silo.train()

@@ -11,7 +11,7 @@ from safetensors.numpy import save_file
 
 import umbel
 
-from .silo import Silo
+from .silo import Silo, unused
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
@@ -32,7 +32,7 @@ def silos(adapts_until=99, **settings):
         if ctx.round <= adapts_until:
             model.get_layer("scale").adapt(data[0])
 
-    app = umbel.keras.federate(network, train, max, lambda ctx: ((WARDS[int(ctx.silo)],) * 2, None))
+    app = umbel.keras.federate(network, train, unused, lambda ctx: ((WARDS[int(ctx.silo)],) * 2, None))
     return [Silo(deepcopy(app), name=str(number), state={}, **settings) for number in range(3)]
 
 
@@ -63,7 +63,9 @@ def test_the_loaded_model_standardizes_the_pooled_data(rounds, settings, tmp_pat
 @pytest.mark.parametrize("rounds", [1, 2])
 @pytest.mark.parametrize(("adapts_until", "data"), [(0, POOLED), (1, WARDS[0])])
 def test_a_job_keeps_the_statistics_of_its_initial_model_unless_it_adapts(rounds, adapts_until, data, tmp_path):
-    assert_standardizes(fedavg(silos(adapts_until)[:1], 3, fedavg(silos(), rounds)), data, tmp_path)
+    initial = fedavg(silos(), rounds)
+    only_first_ward = silos(adapts_until)[:1]
+    assert_standardizes(fedavg(only_first_ward, rounds=3, model=initial), data, tmp_path)
 
 
 def test_a_model_without_the_buffer_trains_with_a_notice_and_loads(tmp_path):
@@ -80,7 +82,8 @@ def test_the_statistics_of_a_private_layer_are_not_sent():
 @pytest.mark.parametrize("missed", [1, 2])
 def test_a_silo_that_has_missed_a_round_says_that_the_statistics_are_not_the_pooled_ones(missed):
     members = silos()
-    model = fedavg(members[:2], 1, fedavg(members, missed - 1))
+    model = fedavg(members, rounds=missed - 1)
+    model = fedavg(members[:2], rounds=1, model=model)  # the third silo misses this round
     members[2].round += 1
     fedavg(members, 1, model)
     assert [silo.notices for silo in members] == [[], [], ["adapted unevenly"]]

@@ -107,7 +107,9 @@ def test_what_the_next_round_lacks_gets_one_notice(script, notice):
 def test_a_loader_that_gets_shorter_gives_whole_updates_and_a_notice():
     script = Reloading(1, lambda epoch: ROWS[epoch:])
     silo = Silo(script.app(), rounds=ROUNDS, state={})
-    assert [silo.train()[::2] for _ in range(ROUNDS)] == [(steps, False) for steps in (6, 5, 4, 3)]
+    rounds = [silo.train() for _ in range(ROUNDS)]
+    assert [steps.done for steps in rounds] == [6, 5, 4, 3]
+    assert not any(steps.partial for steps in rounds)
     assert silo.notices == ["reloaded length"]
     silo.assert_equals({name: torch.tensor(values) for name, values in script.plain().items()})
 

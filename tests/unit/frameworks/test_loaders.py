@@ -44,7 +44,9 @@ def fit(app: Recording, round_: int) -> int:
 def test_an_endless_iterator_goes_on_from_round_to_round(read: Callable[[Any], list[int]]) -> None:
     seen: list[list[int]] = []
     app = client(lambda model, batches: seen.append(read(batches)), itertools.count())
-    assert (app.num_examples(Context()), fit(app, 1), fit(app, 2)) == (50, 3, 3)
+    assert app.num_examples(Context()) == 50
+    assert fit(app, round_=1) == 3
+    assert fit(app, round_=2) == 3
     assert seen == [[0, 1, 2], [3, 4, 5]]
     with pytest.raises(Unsupported, match="endless batches"):
         app.training_loss({}, Context())

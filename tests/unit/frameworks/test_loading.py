@@ -10,7 +10,7 @@ from safetensors.numpy import save_file
 
 import umbel
 
-from .silo import Silo
+from .silo import Silo, unused
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
@@ -69,7 +69,7 @@ def test_jax_keeps_the_tree_and_warns_of_a_missing_leaf(file):
     def train(parameters, batches):
         return {"layers": [{"w": parameters["layers"][0]["w"] * 3}], "shift": parameters["shift"] + 2}
 
-    silo = Silo(umbel.jax.federate(initial, train, max, lambda: (DATA, None)))
+    silo = Silo(umbel.jax.federate(initial, train, unused, lambda: (DATA, None)))
     silo.train()
     save_file(silo.model, file)
     loaded = umbel.jax.load(initial, file)
@@ -88,7 +88,7 @@ def test_a_torch_module_in_bfloat16(adapter, file):
 
     inputs = torch.tensor(X).bfloat16()
     silo = Silo(
-        umbel.torch.federate(trained := make(), lambda model, _: model(inputs).sum(), max, lambda: (DATA, None))
+        umbel.torch.federate(trained := make(), lambda model, _: model(inputs).sum(), unused, lambda: (DATA, None))
     )
     silo.train()
     save_file(silo.model, file)

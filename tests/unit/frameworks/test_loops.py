@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -12,7 +13,7 @@ import umbel
 from umbel.sdk.steps import Progress, TimeUp
 from umbel.simulation.one_by_one import _limited
 
-from .silo import Silo
+from .silo import Silo, Steps, all_done
 
 BATCHES = [(np.full((2, 1), n / 10, np.float32), np.full(2, n % 3, np.float32)) for n in range(10)]
 
@@ -30,7 +31,7 @@ def own_epochs(batches, step):
 def mean_of_each_epoch(batches, step):
     for _ in range(3):
         losses = [step(batch) or 1 for batch in batches]
-        assert sum(losses) / len(losses)
+        assert sum(losses) / len(losses)  # divides by zero in an epoch after the deadline
 
 
 def breaks(batches, step):
@@ -106,31 +107,42 @@ def suppressed(batches, step):
     with contextlib.suppress(IndexError):
         for number, batch in enumerate(batches):
             step(batch)
-            assert "abcde"[number]
+            assert "abcde"[number]  # an IndexError ends the loop after six steps
 
 
-SHAPES = {  # its steps in one call, and whether that can be known when it is cut
-    plain: (10, True),
-    own_epochs: (30, True),
-    through_a_generator: (10, True),
-    mean_of_each_epoch: (30, False),
-    breaks: (6, False),
-    sliced: (6, False),
-    sliced_by_a_helper: (6, False),
-    limit_over_epochs: (15, False),
-    until_enough: (20, False),
-    by_next: (6, False),
-    beside_a_zip: (10, True),
-    zipped_earlier: (6, False),
-    suppressed: (6, False),
+class Plan(NamedTuple):
+    steps: int  # in one call
+    certain: bool  # whether that number can be known when the loop is cut
+
+
+SHAPES = {
+    plain: Plan(10, certain=True),
+    own_epochs: Plan(30, certain=True),
+    through_a_generator: Plan(10, certain=True),
+    mean_of_each_epoch: Plan(30, certain=False),
+    breaks: Plan(6, certain=False),
+    sliced: Plan(6, certain=False),
+    sliced_by_a_helper: Plan(6, certain=False),
+    limit_over_epochs: Plan(15, certain=False),
+    until_enough: Plan(20, certain=False),
+    by_next: Plan(6, certain=False),
+    beside_a_zip: Plan(10, certain=True),
+    zipped_earlier: Plan(6, certain=False),
+    suppressed: Plan(6, certain=False),
 }
 
 
 def by_hand(shape, calls):
     """Returns the weight after each step of SGD on half the squared error."""
     weights = [0.0]
+
+    def step(batch):
+        inputs, targets = batch
+        error = weights[-1] * inputs[0, 0] - targets[0]
+        weights.append(weights[-1] - 0.1 * error * inputs[0, 0])
+
     for _ in range(calls):
-        shape(BATCHES, lambda b: weights.append(weights[-1] - 0.1 * (weights[-1] * b[0][0, 0] - b[1][0]) * b[0][0, 0]))
+        shape(BATCHES, step)
     return weights
 
 
@@ -155,7 +167,11 @@ def with_sklearn(shape, **more):
     from sklearn.linear_model import SGDRegressor
 
     def train(model, batches):
-        shape(batches, lambda batch: model.partial_fit(batch[0][:1].astype(float), batch[1][:1]) and None)
+        def step(batch):
+            inputs, targets = batch
+            model.partial_fit(inputs[:1].astype(float), targets[:1])
+
+        shape(batches, step)
 
     model = SGDRegressor(penalty=None, fit_intercept=False, learning_rate="constant", eta0=0.1)
     functions = train, lambda m, _: {"loss": m.coef_}, lambda: (BATCHES, BATCHES)
@@ -166,15 +182,16 @@ frameworks = pytest.mark.parametrize("app", [pytest.param(with_torch, marks=pyte
 
 
 def has_weight(silo, weight):
+    """Both apps report their one weight as the loss."""
     return silo.evaluate()["loss"] == pytest.approx(weight, abs=1e-5)
 
 
 @frameworks
 @pytest.mark.parametrize("shape", SHAPES)
 def test_rounds_equal_the_plain_script(app, shape):
-    silo, steps = Silo(app(shape), config={"epochs": 2}), 2 * SHAPES[shape][0]
+    silo = Silo(app(shape), config={"epochs": 2})
     for rounds in (1, 2, 3):
-        assert silo.train() == (steps, steps, False)
+        assert silo.train() == all_done(2 * SHAPES[shape].steps)
         assert has_weight(silo, by_hand(shape, 2 * rounds)[-1])
         assert not silo.notices
 
@@ -183,9 +200,10 @@ def test_rounds_equal_the_plain_script(app, shape):
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize(("epochs", "finished"), [(1, 0), (3, 0), (3, 1)])
 def test_a_cut_sends_what_the_plain_script_had(app, shape, epochs, finished):
-    silo, (steps, certain) = Silo(app(shape), config={"epochs": epochs}), SHAPES[shape]
+    silo = Silo(app(shape), config={"epochs": epochs})
+    steps, certain = SHAPES[shape]
     cut = finished * steps + 5
-    assert silo.train(cut) == (cut, epochs * steps if certain else 0, True)
+    assert silo.train(cut) == Steps(done=cut, planned=epochs * steps if certain else 0, partial=True)
     assert has_weight(silo, by_hand(shape, epochs)[cut])
     assert silo.notices == ([] if certain else ["no plan"])
 
@@ -194,14 +212,17 @@ def test_a_cut_sends_what_the_plain_script_had(app, shape, epochs, finished):
 @pytest.mark.parametrize(("shape", "stops_early", "planned"), [(sliced_by_a_helper, False, 10), (plain, True, 0)])
 def test_a_declaration_takes_the_place_of_the_source(shape, stops_early, planned):
     silo = Silo(with_torch(shape, stops_early=stops_early))
-    assert (silo.train(5), silo.notices) == ((5, planned, True), [])
+    assert silo.train(cut_at=5) == Steps(done=5, planned=planned, partial=True)
+    assert silo.notices == []
 
 
 @frameworks
 def test_steps_replace_epochs_and_go_on_through_the_loader(app):
     silo = Silo(app(plain, steps=lambda ctx: ctx.config["steps"]), config={"steps": 7, "epochs": 5})
-    assert [silo.train(), silo.train(), silo.train(3)] == [(7, 7, False), (7, 7, False), (3, 7, True)]
-    assert has_weight(silo, by_hand(plain, 2)[17])
+    assert silo.train() == all_done(7)
+    assert silo.train() == all_done(7)
+    assert silo.train(cut_at=3) == Steps(done=3, planned=7, partial=True)
+    assert has_weight(silo, by_hand(plain, 2)[7 + 7 + 3])
 
 
 class Stream:
@@ -227,12 +248,12 @@ def test_steps_go_on_through_a_stream_or_say_that_they_cannot(stream, batches, n
 
 
 def test_a_setting_named_steps_is_the_scripts_own():
-    assert Silo(with_sklearn(plain), config={"steps": 3}).train() == (10, 10, False)
+    assert Silo(with_sklearn(plain), config={"steps": 3}).train() == all_done(10)
 
 
 def test_half_an_epoch():
     silo = Silo(with_sklearn(plain), config={"epochs": 1.5})
-    assert silo.train() == (15, 15, False)
+    assert silo.train() == all_done(15)
     assert has_weight(silo, by_hand(plain, 2)[15])
 
 
@@ -252,7 +273,7 @@ def test_a_second_loop_that_only_measures_is_no_part_of_a_plan():
         plain(batches, step)
         plain(batches, len)
 
-    assert Silo(with_sklearn(measures)).train(5) == (5, 0, True)
+    assert Silo(with_sklearn(measures)).train(cut_at=5) == Steps(done=5, planned=0, partial=True)
 
 
 @pytest.mark.frameworks
@@ -261,7 +282,7 @@ def test_a_look_at_the_first_batch_is_no_step():
         next(iter(batches))
         plain(batches, step)
 
-    assert Silo(with_torch(looks)).train() == (10, 10, False)
+    assert Silo(with_torch(looks)).train() == all_done(10)
 
 
 def begins_again(batches, step):
@@ -318,7 +339,7 @@ def reports_each_epoch(ctx):
             ctx.progress(step, 5)
 
 
-def counts(loop, cut):
+def done_and_planned(loop, cut):
     progress = Progress(ask=lambda: progress.done >= cut)
     loop(umbel.Context(_progress=progress))
     progress.close()
@@ -330,12 +351,12 @@ def counts(loop, cut):
     [(own_break, (9, 0)), (stated, (9, 10)), (asks, (9, 10)), (stops_early, (10, 10)), (reports_each_epoch, (9, 10))],
 )
 def test_a_client_of_ones_own_that_makes_ten_steps(loop, when_cut):
-    assert counts(loop, cut=1000) == (10, 10)
-    assert counts(loop, cut=9) == when_cut
+    assert done_and_planned(loop, cut=1000) == (10, 10)
+    assert done_and_planned(loop, cut=9) == when_cut
 
 
 def test_epochs_that_were_never_begun_are_in_no_plan():
-    assert counts(asks_after_each_epoch, cut=3) == (3, 0)
+    assert done_and_planned(asks_after_each_epoch, cut=3) == (3, 0)
 
 
 def test_an_endless_loop_of_ones_own_is_ended_with_the_line_to_write(monkeypatch):
@@ -345,4 +366,4 @@ def test_an_endless_loop_of_ones_own_is_ended_with_the_line_to_write(monkeypatch
 
     monkeypatch.setattr("umbel.sdk.steps.MANY_EMPTY_PASSES", 100)
     with pytest.raises(TimeUp, match=r"if ctx\.should_stop: break"):
-        counts(endless, cut=5)
+        done_and_planned(endless, cut=5)

@@ -80,14 +80,21 @@ def test_a_metric_that_was_reset_stays_reset():
         return {"loss": mean}
 
     silo = Silo(federate(lambda: nn.Sequential(nn.Linear(1, 1), MeanMetric()), evaluate=evaluate))
-    assert [silo.train() and silo.evaluate()["loss"] for _ in range(3)] == [1, 2, 3]
+    for expected in (1, 2, 3):
+        silo.train()
+        assert silo.evaluate()["loss"] == expected
+
+
+def widen_first_layer(model):
+    model.add_module("0", nn.Linear(1, 5))
+    return model
 
 
 @pytest.mark.parametrize(
     "extended",
     [
         lambda model: model.append(nn.Linear(1, 1)),
-        lambda model: model.add_module("0", nn.Linear(1, 5)) or model,
+        widen_first_layer,
         lambda model: nn.Sequential(model.requires_grad_(False), nn.Linear(1, 1)),
     ],
     ids=["another layer", "another shape", "a wrapper"],

@@ -91,7 +91,7 @@ def keras_app(adapts=False, compiles=False, **options):
 )
 def test_fednova_gets_the_steps_of_a_keras_fit_on_arrays(script, steps):
     silo = fednova(keras_app(**script), epochs=2, momentum=script.get("momentum", 0))
-    assert [silo.train()[0], silo.train()[0]] == [steps, steps]
+    assert [silo.train().done, silo.train().done] == [steps, steps]
     assert not said(silo)
 
 

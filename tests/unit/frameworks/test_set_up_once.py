@@ -10,7 +10,7 @@ import umbel
 
 from . import trainer_scripts as scripts
 from .framework_scripts import HuggingFace, Lightning
-from .silo import Silo
+from .silo import Silo, unused
 from .torch_scripts import ROUNDS
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
@@ -82,7 +82,7 @@ class ByHelper:
 def test_a_callback_that_stops_counts_the_steps_of_its_round_with_a_notice(kind):
     silo = Silo(scripts.with_callback(HuggingFace, kind).app(), rounds=ROUNDS, state={})
     for _ in range(2):
-        assert silo.train()[0] == 3
+        assert silo.train().done == 3
     assert silo.notices == [f"{kind.__name__} begins again"]
 
 
@@ -101,7 +101,7 @@ class Budget:
 
 def test_a_lightning_callback_that_has_stopped_a_round_begins_again():
     silo = Silo(Lightning(scripts.own(Budget)).app(), rounds=ROUNDS, state={})
-    assert [silo.train()[0] for _ in range(2)] == [3, 3]
+    assert [silo.train().done for _ in range(2)] == [3, 3]
     assert silo.notices == ["Budget begins again"]
 
 
@@ -117,7 +117,7 @@ def test_a_new_process_fills_its_variable_again(make):
             model.steps += 1
             model["w"].data += factors[0]
 
-        return umbel.torch.federate(model, train, max, lambda: ([0], None), num_examples=len)
+        return umbel.torch.federate(model, train, unused, lambda: ([0], None), num_examples=len)
 
     silo = Silo(app(), state={})
     for _ in range(2):

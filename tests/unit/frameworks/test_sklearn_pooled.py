@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -43,20 +44,27 @@ def federate(model, data, train=lambda model, data: model.fit(*data), **shape):
     return umbel.sklearn.federate(model, train, lambda m, d: {"score": m.score(*d)}, lambda: (data, data), **shape)
 
 
+class Result(NamedTuple):
+    arrays: dict
+    notices: set
+
+
 def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options):
     """Returns the model after so many rounds of FedAvg, and the notices."""
-    apps, notices = [federate(model, data, **options) for data in silos], set()
+    apps = [federate(model, data, **options) for data in silos]
+    notices = set()
     states = [{} for _ in silos]
     arrays = {name: it.array if isinstance(it, Buffer) else it for name, it in apps[0].initial(Context()).items()}
     for number in range(1, rounds + 1):
-        present, updates = [place for place in range(len(apps)) if place not in absent(number)], []
-        for place in present:
-            ctx = Context(round=number, rounds=rounds, state=states[place], _local_parameters=private)
-            updates.append(apps[place].fit({name: it.copy() for name, it in arrays.items()}, ctx).parameters)
+        present = [index for index in range(len(apps)) if index not in absent(number)]
+        updates = []
+        for index in present:
+            ctx = Context(round=number, rounds=rounds, state=states[index], _local_parameters=private)
+            updates.append(apps[index].fit({name: array.copy() for name, array in arrays.items()}, ctx).parameters)
             notices |= {remark.text for remark in ctx._progress.remarks}
-        sizes = [len(silos[place][1]) for place in present]
+        sizes = [len(silos[index][1]) for index in present]
         arrays = {name: np.asarray(np.average([it[name] for it in updates], 0, sizes)) for name in arrays}
-    return arrays, notices
+    return Result(arrays, notices)
 
 
 @pytest.mark.parametrize("schedule", ["optimal", "invscaling"])
@@ -111,9 +119,11 @@ def test_scalers_after_a_range_reach_the_pooled_scale_or_ask_for_more_rounds(lat
 
 
 def test_schedules_that_restart_in_each_round_get_a_notice():
-    (notice,) = fedavg(MLPClassifier(2, solver="sgd", learning_rate="invscaling", max_iter=1), WARDS, 1)[1]
+    (notice,) = fedavg(MLPClassifier(2, solver="sgd", learning_rate="invscaling", max_iter=1), WARDS, 1).notices
     assert "'invscaling' begins again" in notice
-    (notice,) = fedavg(SGDClassifier(), WARDS, 1, train=lambda model, data: model.fit(*data).set_params(eta0=0.5))[1]
+    (notice,) = fedavg(
+        SGDClassifier(), WARDS, 1, train=lambda model, data: model.fit(*data).set_params(eta0=0.5)
+    ).notices
     assert "has changed eta0" in notice
 
 
@@ -130,7 +140,7 @@ def test_missing_values_are_imputed_and_scaled_as_in_the_pooled_data(steps, tmp_
     shares = (0.6, 0.1, 0)
     silos = [(np.where(DRAW.random(x.shape) < it, np.nan, x), y) for (x, y), it in zip(WARDS, shares, strict=True)]
     model, inputs = make_pipeline(*steps, SGDClassifier()), np.concatenate([x for x, _ in silos])
-    found = loaded(model, fedavg(model, silos, 3)[0], tmp_path)[:-1].transform(inputs)
+    found = loaded(model, fedavg(model, silos, 3).arrays, tmp_path)[:-1].transform(inputs)
     np.testing.assert_allclose(found, clone(model)[:-1].fit_transform(inputs), atol=1e-6)
 
 
@@ -168,16 +178,16 @@ def test_a_private_scale_sends_no_statistics():
 
 def test_a_job_keeps_the_scale_of_the_model_that_it_starts_from():
     model = make_pipeline(StandardScaler(), SGDClassifier())
-    given = arrays = fedavg(model, WARDS, 3)[0]
+    initial = arrays = fedavg(model, WARDS, 3).arrays
     app = federate(model, WARDS[0])
     for number in range(1, 6):
         arrays = app.fit(dict(arrays), Context(round=number)).parameters
-    np.testing.assert_allclose(arrays["standardscaler.mean_"], given["standardscaler.mean_"])
+    np.testing.assert_allclose(arrays["standardscaler.mean_"], initial["standardscaler.mean_"])
 
 
 def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
     model = make_pipeline(StandardScaler(), SGDClassifier())
-    earlier = {name: it for name, it in fedavg(model, WARDS, 1)[0].items() if "pooled" not in name}
+    earlier = {name: it for name, it in fedavg(model, WARDS, 1).arrays.items() if "pooled" not in name}
     update = federate(model, WARDS[0]).fit(dict(earlier), Context(round=2)).parameters
     assert update.keys() == earlier.keys()
     assert (update["standardscaler.scale_"] == earlier["standardscaler.scale_"]).all()
@@ -186,23 +196,23 @@ def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
 
 def test_a_scale_that_is_only_averaged_gets_a_notice():
     model = make_pipeline(StandardScaler(), SGDClassifier())
-    (notice,) = fedavg(model, WARDS, 2, train=lambda model, data: clone(model).fit(*data))[1]
+    (notice,) = fedavg(model, WARDS, 2, train=lambda model, data: clone(model).fit(*data)).notices
     assert "the pipeline that `train` gets" in notice
 
 
 @pytest.mark.parametrize(
-    ("step", "name", "rounds", "said"),
+    ("step", "name", "rounds", "remedy"),
     [
         (RobustScaler(), "center_", 2, "FrozenEstimator"),
         (SimpleImputer(strategy="median"), "statistics_", 2, "FrozenEstimator"),
         (MaxAbsScaler(), "scale_", 1, "spec.rounds.total"),
     ],
 )
-def test_what_cannot_be_pooled_is_refused_unless_it_is_private_or_declared(step, name, rounds, said):
+def test_what_cannot_be_pooled_is_refused_unless_it_is_private_or_declared(step, name, rounds, remedy):
     model = make_pipeline(step, SGDClassifier(max_iter=2))
-    with pytest.raises(Unsupported, match=f"{said}.*pool_scalers=False"):
+    with pytest.raises(Unsupported, match=f"{remedy}.*pool_scalers=False"):
         fedavg(model, WARDS, rounds)
-    assert not fedavg(model, WARDS[:1], rounds, private=[f"{model.steps[0][0]}.*"])[1]
+    assert not fedavg(model, WARDS[:1], rounds, private=[f"{model.steps[0][0]}.*"]).notices
     arrays, notices = fedavg(model, WARDS, rounds, pool_scalers=False)
     own = [getattr(clone(step).fit(x), name) for x, _ in WARDS]
     assert arrays[f"{model.steps[0][0]}.{name}"] == pytest.approx(np.average(own, 0, [len(y) for _, y in WARDS]))
@@ -290,6 +300,7 @@ def test_a_job_writes_the_pooled_scale_unless_it_is_private(private, tmp_path):
 
 def labeled(classes, without=()):
     x = DRAW.normal(size=(1500, 4))
+    # Draws each label from its softmax probabilities.
     y = (softmax(2 * x[:, :classes], axis=1).cumsum(axis=1) < DRAW.random((1500, 1))).sum(axis=1)
     kept = ~np.isin(y, without)
     return x[kept], np.array(list("abcd"))[y[kept]]
@@ -357,13 +368,13 @@ def test_a_loaded_model_predicts_as_the_trained_one(model, shape, tmp_path):
 
 def test_a_file_that_does_not_fit_is_refused(tmp_path):
     arrays = {"coef_": np.ones((1, 4)), "intercept_": np.ones(1)}
-    for model, given, shape, said in (
+    for model, stored, shape, message in (
         (SGDClassifier(), arrays, {"features": 5}, r"'coef_' has shape \(1, 4\), but \(1, 5\)"),
         (make_pipeline(StandardScaler(), SGDClassifier()), arrays, {}, "the model lacks"),
         (SGDClassifier(), {"coef_": arrays["coef_"]}, {}, "has no 'intercept_'"),
     ):
-        with pytest.raises(UmbelError, match=said):
-            loaded(model, given, tmp_path, **shape)
+        with pytest.raises(UmbelError, match=message):
+            loaded(model, stored, tmp_path, **shape)
     with pytest.raises(UmbelError, match="cannot be read"):
         umbel.sklearn.load(SGDClassifier(), tmp_path / "other", features=4, classes=[0, 1])
     with pytest.raises(TypeError, match="needs the context"):
@@ -375,10 +386,10 @@ def test_an_imputer_keeps_its_indicator_columns(strategy, tmp_path):
     x, y = np.random.default_rng(1).normal(size=(60, 4)), np.arange(60) % 2
     x[y == 1, 1] = np.nan  # only this tells the label
     model = make_pipeline(SimpleImputer(strategy=strategy, add_indicator=True), LogisticRegression(tol=1e-10))
-    result = pickle.loads(pickle.dumps(loaded(model, fedavg(model, [(x, y)] * 2, 2)[0], tmp_path)))  # noqa: S301
+    result = pickle.loads(pickle.dumps(loaded(model, fedavg(model, [(x, y)] * 2, 2).arrays, tmp_path)))  # noqa: S301
     np.testing.assert_allclose(result.predict_proba(x), clone(model).fit(x, y).predict_proba(x), atol=1e-5)
     complete = np.nan_to_num(x), y  # a silo without missing values has the same columns
-    assert loaded(model, fedavg(model, [(x, y), complete], 2)[0], tmp_path).score(x, y) > 0.9
+    assert loaded(model, fedavg(model, [(x, y), complete], 2).arrays, tmp_path).score(x, y) > 0.9
 
 
 @pytest.mark.parametrize("classes", [[0, 1], [0, 1, 2]])

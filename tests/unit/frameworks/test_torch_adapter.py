@@ -58,7 +58,10 @@ def test_additions_to_the_module_are_removed_before_the_next_call():
     seen = []
 
     def train(module, batches):
-        seen.append((hasattr(module, "mine"), len(module._forward_hooks), module.weight.requires_grad, len(module.log)))
+        assert not hasattr(module, "mine")
+        assert not module._forward_hooks
+        assert module.weight.requires_grad
+        seen.append(len(module.log))
         module.mine = True
         module.log.append(1)
         module.register_forward_hook(lambda *_: None)
@@ -74,7 +77,7 @@ def test_additions_to_the_module_are_removed_before_the_next_call():
     app = federate(train, source=source)
     fit(app, epochs=2)
     fit(app)
-    assert seen == [(False, 0, True, entries) for entries in range(3)]
+    assert seen == [0, 1, 2], "the factory's own list keeps its entries"
 
 
 def test_a_replaced_layer_is_restored_with_the_trained_weights():
@@ -187,7 +190,9 @@ def test_an_optimiser_that_the_script_keeps_goes_on_working():
 def test_work_done_with_another_loader_counts_by_the_steps_of_the_optimiser():
     progress = Progress()
     assert fit(federate(lambda module, batches: slide(module, range(7))), progress, epochs=2) == pytest.approx(-1.4)
-    assert (progress.done, progress.planned, progress.partial, progress.nothing_done) == (14, 0, False, False)
+    assert (progress.done, progress.planned) == (14, 0)
+    assert not progress.partial
+    assert not progress.nothing_done
 
 
 def test_a_stream_has_no_length_and_is_counted_by_reading_it():
@@ -321,20 +326,33 @@ class Wrapper(torch.optim.Optimizer):
 
 
 @pytest.mark.parametrize("to_none", [True, False])
-@pytest.mark.parametrize("inside", [0, 1, 2, 3], ids=["a copy", "backward", "zero_grad too", "also before"])
-def test_the_proximal_term_is_added_once_whatever_a_step_does_to_the_gradients(inside, to_none):
+@pytest.mark.parametrize(
+    ("before_step", "inside_step"),
+    [
+        (["zero_grad", "backward"], ["copy"]),
+        (["zero_grad"], ["backward", "copy"]),
+        ([], ["zero_grad", "backward", "copy"]),
+        (["zero_grad", "backward", "copy"], ["zero_grad", "backward", "copy"]),
+    ],
+    ids=["a copy", "backward", "zero_grad too", "also before"],
+)
+def test_the_proximal_term_is_added_once_whatever_a_step_does_to_the_gradients(before_step, inside_step, to_none):
     def train(module, batches):
-        weight, optimizer = module.weight, Wrapper(module.parameters(), lr=0.1)
-        calls = [
-            lambda: optimizer.zero_grad(set_to_none=to_none),
-            lambda: weight.sum().backward(),
-            lambda: setattr(weight, "grad", 1.0 * weight.grad),
-        ]
-        outer, inner = (calls, calls) if inside == 3 else (calls[: 2 - inside], calls[2 - inside :])
+        weight = module.weight
+        optimizer = Wrapper(module.parameters(), lr=0.1)
+        actions = {
+            "zero_grad": lambda: optimizer.zero_grad(set_to_none=to_none),
+            "backward": lambda: weight.sum().backward(),
+            "copy": lambda: setattr(weight, "grad", 1.0 * weight.grad),
+        }
+
+        def run(names):
+            for name in names:
+                actions[name]()
+
         for _ in range(3):
-            for call in outer:
-                call()
-            optimizer.step(before=lambda: [call() for call in inner])
+            run(before_step)
+            optimizer.step(before=lambda: run(inside_step))
 
     weight = fit(federate(train), strategy="FedProx", strategy_parameters={"mu": 2.0})
     assert weight == pytest.approx(-0.1 * (1 + 0.8 + 0.8**2))

@@ -9,12 +9,13 @@ from torch.utils.data import DataLoader
 import umbel
 from umbel.sdk.api import Unsupported
 
-from .silo import Silo
+from .silo import Silo, Steps
 
 pytestmark = pytest.mark.frameworks
 
 
 def silo(train, steps=None, **settings):
+    """Returns a silo with 8 batches of 5 examples."""
     module = torch.nn.ParameterDict({"w": torch.ones(1), "v": torch.ones(1)})
     app = umbel.torch.federate(module, train, lambda m, _: {}, lambda: (DataLoader(range(40), 5), None), steps=steps)
     return Silo(app, **settings)
@@ -28,7 +29,7 @@ def accumulates(model, batches):
             optimizer.step()
 
 
-def thrice(model, batches):
+def steps_thrice_per_batch(model, batches):
     optimizers = [torch.optim.SGD([parameter], lr=0.1) for parameter in model.parameters()]
     for _ in batches:
         for optimizer in 3 * optimizers:
@@ -36,10 +37,15 @@ def thrice(model, batches):
 
 
 @pytest.mark.parametrize(
-    ("train", "cut", "counts"), [(accumulates, None, (4, 4)), (accumulates, 6, (3, 4)), (thrice, None, (24, 24))]
+    ("train", "cut_at", "expected"),
+    [
+        (accumulates, None, Steps(done=4, planned=4, partial=False)),
+        (accumulates, 6, Steps(done=3, planned=4, partial=True)),
+        (steps_thrice_per_batch, None, Steps(done=24, planned=24, partial=False)),
+    ],
 )
-def test_a_strategy_that_needs_the_steps_gets_those_of_the_optimiser(train, cut, counts):
-    assert silo(train, strategy="FedNova").train(cut) == (*counts, cut is not None)
+def test_a_strategy_that_needs_the_steps_gets_those_of_the_optimiser(train, cut_at, expected):
+    assert silo(train, strategy="FedNova").train(cut_at) == expected
 
 
 def test_steps_by_hand_are_refused_if_the_strategy_adds_to_the_gradients():
@@ -47,7 +53,7 @@ def test_steps_by_hand_are_refused_if_the_strategy_adds_to_the_gradients():
         for _ in batches:
             model["w"].data -= 0.1
 
-    assert silo(by_hand).train() == (8, 8, False)
+    assert silo(by_hand).train() == Steps(done=8, planned=8, partial=False)
     with pytest.raises(Unsupported, match="FedProx could not add its term"):
         silo(by_hand, strategy="FedProx", strategy_parameters={"mu": 1.0}).train()
 
@@ -78,4 +84,9 @@ def by_its_own_count(model, batches):
 def test_the_loss_of_a_part_of_an_epoch_is_right_or_left_out(train, steps, cut, is_sent):
     trained = silo(train, steps)
     trained.train(cut)
-    assert (trained.metrics, "miscounted" in trained.notices) == (({"loss": 2.0}, False) if is_sent else ({}, True))
+    if is_sent:
+        assert trained.metrics == {"loss": 2.0}
+        assert "miscounted" not in trained.notices
+    else:
+        assert trained.metrics == {}
+        assert "miscounted" in trained.notices

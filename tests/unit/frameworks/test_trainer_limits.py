@@ -14,7 +14,7 @@ import umbel
 
 from . import trainer_scripts as scripts
 from .framework_scripts import HuggingFace, Lightning
-from .silo import Silo
+from .silo import Silo, unused
 from .test_contract import HALVING
 from .torch_scripts import LOADER, ROUNDS, ROWS, Net
 
@@ -119,8 +119,14 @@ def test_the_check_changes_no_random_number(monkeypatch):
 
 
 def test_a_module_that_depends_on_the_rounds_is_made_in_round_1():
-    script, seen = Lightning(), []
-    trained(lightning(lambda _: script.trainer(1), lambda ctx: seen.append(ctx.rounds) or script.module()), 1)
+    script = Lightning()
+    seen = []
+
+    def make_module(ctx):
+        seen.append(ctx.rounds)
+        return script.module()
+
+    trained(lightning(lambda _: script.trainer(1), make_module), 1)
     assert seen == [0, ROUNDS], "at the server, and in the silo"
 
 
@@ -164,7 +170,7 @@ class Averaging(scripts.Counting):
 def kept_inside_torch():
     kept = scripts.own(scripts.Counting)(Lightning().package.callbacks)
     script = Lightning(lambda _: list(kept))
-    return umbel.torch.federate(script.module, lambda m, b: script.trainer(1).fit(m, b), max, lambda: (LOADER, None))
+    return umbel.torch.federate(script.module, lambda m, b: script.trainer(1).fit(m, b), unused, lambda: (LOADER, None))
 
 
 def unfreezing_with_the_context():

@@ -21,7 +21,7 @@ from umbel.sdk.api import Unsupported
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.pooled import Pooled
 
-from .silo import Silo
+from .silo import Silo, Steps, all_done, unused
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -131,6 +131,7 @@ def stack(request):
 
 
 def by_hand(done, total, mu=0.0, correction=0.0):
+    """Returns w after ``done`` steps of SGD on (w − 3)² / 2, with a rate that falls to 0 over ``total`` steps."""
     w = 0.0
     for step in range(done):
         w -= 0.1 * (1 - step / total) * (w - 3 + mu * w + correction)
@@ -141,7 +142,7 @@ def by_hand(done, total, mu=0.0, correction=0.0):
 def test_three_rounds_equal_one_training_of_three_times_the_length(stack, unit, length, steps):
     silo = Silo(stack.adapter(stack.module, **{unit: length}), rounds=3)
     for rounds in (1, 2, 3):
-        assert silo.train() == (steps, steps, False)
+        assert silo.train() == all_done(steps)
         assert silo.model["w"].item() == by_hand(rounds * steps, 3 * steps)
         assert silo.evaluate() == {"loss": pytest.approx((silo.model["w"].item() - 3) ** 2 / 2)}
         assert (list(silo.metrics), silo.notices) == (["loss"], [])
@@ -152,7 +153,7 @@ def test_three_rounds_equal_one_training_of_three_times_the_length(stack, unit, 
 def test_a_trainer_inside_the_torch_adapter_equals_the_plain_script(stack):
     silo, plain = Silo(stack.inside_torch(stack.module), rounds=3), stack.module()
     for _ in range(3):
-        assert silo.train() == (4, 4, False)
+        assert silo.train() == all_done(4)
         stack.train(plain)
         silo.assert_equals(plain.state_dict())
         assert silo.evaluate()["loss"] == pytest.approx((plain.w.item() - 3) ** 2 / 2)
@@ -162,7 +163,7 @@ def test_a_trainer_inside_the_torch_adapter_equals_the_plain_script(stack):
 @pytest.mark.parametrize("cut", [1, 3, 4])
 def test_a_cut_sends_the_finished_steps(stack, way, cut):
     silo = Silo(getattr(stack, way)(stack.module))
-    assert silo.train(cut) == (cut, 4, cut < 4)
+    assert silo.train(cut) == Steps(done=cut, planned=4, partial=cut < 4)
     assert silo.model["w"].item() == by_hand(cut, 4)
 
 
@@ -170,17 +171,18 @@ def test_a_trainer_is_refused_under_dp_sgd(stack):
     def train(model, batches):
         stack.train(model, batches.dataset if isinstance(stack, HuggingFace) else batches)
 
-    inside = umbel.torch.federate(stack.module, train, dict.fromkeys, lambda: Lightning.loaders)
+    inside = umbel.torch.federate(stack.module, train, unused, lambda: Lightning.loaders)
     for app in (stack.adapter(stack.module), inside):
         with pytest.raises(umbel.Unsupported, match="a Trainer owns the batches"):
             app.check_dp_sgd(umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance.of(1, 1e-5)])))
 
 
 def test_the_plan_spans_all_calls_of_train(stack):
-    assert Silo(stack.inside_torch(stack.module), config={"epochs": 3}).train(6) == (6, 12, True)
+    silo = Silo(stack.inside_torch(stack.module), config={"epochs": 3})
+    assert silo.train(cut_at=6) == Steps(done=6, planned=12, partial=True)
 
 
-@pytest.mark.parametrize(("cut", "counts"), [(None, (3, 3, False)), (2, (2, 0, True))])
+@pytest.mark.parametrize(("cut", "counts"), [(None, all_done(3)), (2, Steps(done=2, planned=0, partial=True))])
 def test_early_stopping_is_never_scaled(stack, cut, counts):
     assert Silo(stack.adapter(stack.module, callbacks=[stack.stopping()])).train(cut) == counts
 
@@ -188,7 +190,7 @@ def test_early_stopping_is_never_scaled(stack, cut, counts):
 @pytest.mark.parametrize(("stops_early", "planned"), [(False, 4), (True, 0)])
 def test_a_declaration_takes_the_place_of_the_callbacks_code(stack, stops_early, planned):
     app = stack.adapter(stack.module, callbacks=[] if stops_early else [stack.stopping()]).declare(None, stops_early)
-    assert Silo(app).train(2) == (2, planned, True)
+    assert Silo(app).train(cut_at=2) == Steps(done=2, planned=planned, partial=True)
 
 
 def test_the_terms_of_the_strategy_reach_the_gradients(stack):
@@ -200,9 +202,13 @@ def test_the_terms_of_the_strategy_reach_the_gradients(stack):
 
 def test_each_round_has_other_rows_and_a_repeated_round_the_same(stack):
     silo = Silo(stack.adapter(model := stack.module(), steps=1), rounds=2)
-    for silo.round in (0, 1, 1):
-        silo.train()
-    assert model.rows[:4] != model.rows[4:8] == model.rows[8:]
+    silo.train()
+    silo.train()
+    silo.round -= 1  # round 2 is repeated
+    silo.train()
+    first, second, repeated = model.rows[:4], model.rows[4:8], model.rows[8:]
+    assert second != first
+    assert repeated == second
 
 
 def test_a_language_model_equals_the_plain_script_and_loads_with_from_pretrained(tmp_path):
@@ -272,7 +278,7 @@ def test_a_schedule_with_a_frequency_equals_that_of_the_plain_script():
 def test_several_held_out_loaders_train_and_are_named_in_the_evaluation():
     stack = Lightning()
     silo = Silo(stack.adapter(stack.module, (stack.loaders[0], list(stack.loaders))))
-    assert silo.train() == (4, 4, False)
+    assert silo.train() == all_done(4)
     with pytest.raises(Unsupported, match="several held-out loaders"):
         silo.evaluate()
 
@@ -287,7 +293,7 @@ def test_several_held_out_loaders_are_pooled_by_their_examples(held):
 
     loaders = held([DataLoader(ROWS[:3], 2), DataLoader(ROWS[3:], 2)])
     silo = Silo(stack.adapter(Two, (stack.loaders[0], loaders)))
-    assert silo.train() == (4, 4, False)
+    assert silo.train() == all_done(4)
     assert silo.evaluate() == {"loss": pytest.approx(np.mean(range(16)))}
     assert silo.app.evaluate(silo.model, silo.context()).num_examples == 16
 
@@ -302,7 +308,9 @@ def test_a_trainer_with_another_model_is_refused():
 def test_a_lightning_trainer_that_the_script_keeps_trains_in_each_round(name):
     stack = Lightning(name)
     silo = Silo(stack.inside_torch(stack.module, stack.trainer(min_epochs=1).fit))
-    assert [silo.train(), silo.train(2), silo.train()] == [(4, 4, False), (2, 4, True), (4, 4, False)]
+    assert silo.train() == all_done(4)
+    assert silo.train(cut_at=2) == Steps(done=2, planned=4, partial=True)
+    assert silo.train() == all_done(4)
 
 
 def test_a_data_module_is_split_once_and_its_hooks_apply():
@@ -322,18 +330,20 @@ def test_a_data_module_is_split_once_and_its_hooks_apply():
             return {**batch, "labels": batch["labels"] * 0}
 
     silo = Silo(stack.adapter(model := stack.module(), Data()), rounds=3)
-    assert [silo.train() and silo.evaluate()["loss"] for _ in range(3)] == [0, 0, 0]
+    for _ in range(3):
+        silo.train()
+        assert silo.evaluate()["loss"] == 0
     assert len(set(model.rows)) == silo.app.num_examples(silo.context()) == 12
 
 
 IMPORTS_LATE = """
 import sys
-from frameworks.silo import Silo
+from frameworks.silo import Silo, Steps
 from frameworks.test_trainers import HuggingFace, Net
 
 silo = Silo(HuggingFace().inside_torch(Net))
 assert "transformers" not in sys.modules
-assert silo.train(cut_at=3) == (3, 4, True)
+assert silo.train(cut_at=3) == Steps(done=3, planned=4, partial=True)
 """
 
 

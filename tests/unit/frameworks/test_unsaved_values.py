@@ -11,7 +11,7 @@ import torch
 import umbel
 
 from .framework_scripts import HuggingFace
-from .silo import Silo
+from .silo import Silo, unused
 from .test_script_state import federated
 from .torch_scripts import ROWS, Net
 
@@ -45,7 +45,7 @@ def test_the_numbers_and_variables_around_a_keras_model():
         calls = model.gamma = calls + 1
         beta.assign(calls)
 
-    silo = Silo(umbel.keras.federate(model, train, max, lambda: ((np.eye(2),) * 2, None)), state={})
+    silo = Silo(umbel.keras.federate(model, train, unused, lambda: ((np.eye(2),) * 2, None)), state={})
     silo.train()
     assert any("has changed model.gamma, beta, calls, which" in remark.text for remark in silo.progress.remarks)
 
@@ -58,7 +58,7 @@ def test_the_settings_of_a_keras_layer():
         model.layers[0].beta_regularizer.l2 *= 3
 
     model = keras.Sequential([keras.Input((2,)), keras.layers.BatchNormalization(beta_regularizer="l2", name="norm")])
-    silo = Silo(umbel.keras.federate(model, train, max, lambda: ((np.eye(2),) * 2, None)), state={})
+    silo = Silo(umbel.keras.federate(model, train, unused, lambda: ((np.eye(2),) * 2, None)), state={})
     silo.train()
     assert any("changed norm.momentum, norm.beta_regularizer.l2," in remark.text for remark in silo.progress.remarks)
 
@@ -98,6 +98,6 @@ def test_the_search_for_variables_does_not_ask_an_object_for_attributes_that_it_
         model.bias.data.fill_(settings.bias)
 
     settings = Settings()
-    silo = Silo(umbel.torch.federate(torch.nn.Linear(1, 1), train, max, lambda: ([torch.ones(2, 1)], None)))
+    silo = Silo(umbel.torch.federate(torch.nn.Linear(1, 1), train, unused, lambda: ([torch.ones(2, 1)], None)))
     silo.train()
     assert silo.model["bias"] == 3

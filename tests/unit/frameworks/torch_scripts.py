@@ -9,6 +9,8 @@ from torch.utils.data import DataLoader
 
 import umbel
 
+from .silo import unused
+
 ROUNDS = 4
 X = np.linspace(-1, 1, 12, dtype=np.float32).reshape(6, 2)
 Y = X.sum(axis=1, keepdims=True) + 1
@@ -56,7 +58,7 @@ class Torch:
 
     def app(self):
         return umbel.torch.federate(
-            self.model, lambda m, b, ctx: self.epoch(m, b, ctx.round), max, lambda: (LOADER, None)
+            self.model, lambda m, b, ctx: self.epoch(m, b, ctx.round), unused, lambda: (LOADER, None)
         )
 
 
@@ -144,7 +146,7 @@ class Annealed(Torch):
 
     def app(self):
         return umbel.torch.federate(
-            self.model, lambda m, b: self.epoch(m, b, 0), max, lambda: (LOADER, None), keep=self.keep
+            self.model, lambda m, b: self.epoch(m, b, 0), unused, lambda: (LOADER, None), keep=self.keep
         )
 
 
