@@ -33,6 +33,8 @@ class Situation:
     slow: int = 0
     faulty: int = 0
     timeout: int = 600
+    batch: int = 0  # 0: as suits the images
+    client: str = "networks:app"
 
 
 SITUATIONS = {
@@ -49,6 +51,10 @@ SITUATIONS = {
     "all slow": Situation(optimizer="momentum", rate=0.05, epochs=8, slow=SILOS),
     "one faulty": Situation("iid", faulty=1),
     "one late": Situation(slow=1, timeout=3600),
+    "fine-tuning": Situation("iid", client="other_work:fine_tuning", optimizer="Adam", rate=0.0003, rounds=6),
+    "regression": Situation("iid", client="other_work:regression", rate=0.02, batch=8, rounds=20),
+    "BatchNorm": Situation("iid", client="other_work:batch_norm", epochs=1, rounds=10),
+    "fine-tuning, SGD": Situation("iid", client="other_work:fine_tuning", rate=0.01, rounds=6),
 }
 
 
@@ -74,6 +80,10 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "Refuse": {"rounds": {"partialUpdates": "Refuse"}},
     "Buffered": BUFFERED,
     **{f"{name}, Buffered": strategy(name) | BUFFERED for name in ("FedAvgM", "FedAdam", "FedYogi")},
+}
+# The sweep that Choosing shows.
+SWEEP = {
+    f"FedAdagrad, {rate:g}": strategy("FedAdagrad", serverLearningRate=rate) for rate in (0.001, 0.01, 0.1, 1, 10, 100)
 }
 
 
@@ -140,9 +150,9 @@ def _spec(setting: dict[str, Any], situation: Situation, data: str, seed: int) -
     spec["rounds"] |= {"total": factor * situation.rounds, "timeoutSeconds": situation.timeout}
     return spec | {
         "seed": seed,
-        "app": {"client": "networks:app", "config": {**asdict(situation), "data": data, "seed": seed}},
+        "app": {"client": situation.client, "config": {**asdict(situation), "data": data, "seed": seed}},
         "evaluation": {"everyRounds": factor},
         "activeDeadlineSeconds": 7 * 86_400,
-        "metrics": [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}],
+        "metrics": [{"name": "accuracy", "better": "Higher"}],  # without bounds, since R² has no lower one
         "silos": [{"name": f"silo-{silo}", "dataset": f"part-{silo}"} for silo in range(SILOS)],
     }

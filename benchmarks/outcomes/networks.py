@@ -31,7 +31,7 @@ FAULT = -10.0  # a faulty silo multiplies its update by this
 
 
 @functools.cache
-def _images(data: str) -> tuple[Array, Array]:
+def load_images(data: str) -> tuple[Array, Array]:
     if data == "digits":  # 1,797 images of 8 × 8 pixels, by Alpaydin and Kaynak
         from sklearn.datasets import load_digits
 
@@ -46,7 +46,7 @@ def _images(data: str) -> tuple[Array, Array]:
 @functools.cache
 def _inputs(data: str, network: str) -> Array:
     """Returns a row of pixels for each image, or for the CNN a row for each patch of each image."""
-    images = _images(data)[0].astype(np.float32)
+    images = load_images(data)[0].astype(np.float32)
     if network == "MLP":
         return images.reshape(len(images), -1)
     patches = sliding_window_view(images, (KERNEL, KERNEL), axis=(1, 2))[:, ::2, ::2]
@@ -55,7 +55,7 @@ def _inputs(data: str, network: str) -> Array:
 
 @functools.cache
 def _rows_by_silo(data: str, split: str, seed: int) -> list[Array]:
-    labels = _images(data)[1]
+    labels = load_images(data)[1]
     random = np.random.default_rng(seed)
     shuffled = random.permutation(len(labels))
     if split == "iid":
@@ -74,13 +74,13 @@ def _rows_by_silo(data: str, split: str, seed: int) -> list[Array]:
 
 def _examples(ctx: umbel.Context, *, held_out: bool = False) -> tuple[Array, Array]:
     config = ctx.config
-    rows = _rows_by_silo(config["data"], config["split"], config["seed"])[_silo(ctx)]
+    rows = _rows_by_silo(config["data"], config["split"], config["seed"])[silo_number(ctx)]
     quarter = len(rows) // 4
     rows = rows[:quarter] if held_out else rows[quarter:]
-    return _inputs(config["data"], config["network"])[rows], _images(config["data"])[1][rows]
+    return _inputs(config["data"], config["network"])[rows], load_images(config["data"])[1][rows]
 
 
-def _silo(ctx: umbel.Context) -> int:
+def silo_number(ctx: umbel.Context) -> int:
     return int(ctx.dataset.name.removeprefix("part-"))
 
 
@@ -115,15 +115,14 @@ def _gradients(weights: Weights, inputs: Array, labels: Array, batch_size: int) 
     return gradients
 
 
-def _metrics(weights: Weights, inputs: Array, labels: Array) -> dict[str, float]:
-    log_probabilities = _forward(weights, inputs)[2]
+def score_classes(log_probabilities: Array, labels: Array) -> dict[str, float]:
     return {
         "loss": float(-log_probabilities[np.arange(len(labels)), labels].mean()),
         "accuracy": float((log_probabilities.argmax(axis=1) == labels).mean()),
     }
 
 
-class _Optimizer:
+class Optimizer:
     """The state of SGD, SGD with momentum or Adam for one tensor. It is new in each round."""
 
     def __init__(self, kind: str) -> None:
@@ -146,6 +145,17 @@ class _Optimizer:
 
 
 class Network(umbel.Client):
+    """Other work replaces the first four methods, and keeps the training loop."""
+
+    def load_examples(self, ctx: umbel.Context, *, held_out: bool = False) -> tuple[Array, Array]:
+        return _examples(ctx, held_out=held_out)
+
+    def compute_gradients(self, weights: Weights, inputs: Array, labels: Array, batch_size: int) -> dict[str, Array]:
+        return _gradients(weights, inputs, labels, batch_size)
+
+    def compute_metrics(self, weights: Weights, inputs: Array, labels: Array) -> dict[str, float]:
+        return score_classes(_forward(weights, inputs)[2], labels)
+
     def initial(self, ctx: umbel.Context) -> dict[str, Array]:
         width = _inputs(ctx.config["data"], ctx.config["network"]).shape[1]
         layers = {"hidden": (width, HIDDEN), "head": (HIDDEN, CLASSES)}
@@ -159,33 +169,33 @@ class Network(umbel.Client):
         return weights
 
     def num_examples(self, ctx: umbel.Context) -> int:
-        return len(_examples(ctx)[1])
+        return len(self.load_examples(ctx)[1])
 
     def training_loss(self, parameters: Weights, ctx: umbel.Context) -> float:
-        return _metrics(parameters, *_examples(ctx))["loss"]
+        return self.compute_metrics(parameters, *self.load_examples(ctx))["loss"]
 
     def fit(self, parameters: dict[str, Array], ctx: umbel.Context) -> umbel.Update:
-        inputs, labels = _examples(ctx)
+        inputs, labels = self.load_examples(ctx)
         received = {name: array.copy() for name, array in parameters.items()}
         proximal = umbel.Proximal(parameters, ctx)
-        optimizers = {name: _Optimizer(ctx.config["optimizer"]) for name in parameters}
+        optimizers = {name: Optimizer(ctx.config["optimizer"]) for name in parameters}
         order = ctx.generator.permutation(len(labels))
-        size = BATCH[ctx.config["data"]]
+        size = ctx.config["batch"] or BATCH[ctx.config["data"]]
         batches = [order[start : start + size] for start in range(0, len(order), size)]
         with np.errstate(all="ignore"):  # some jobs diverge
             for rows in ctx.steps(batches, epochs=ctx.config["epochs"]):
-                for name, gradient in _gradients(parameters, inputs[rows], labels[rows], size).items():
+                for name, gradient in self.compute_gradients(parameters, inputs[rows], labels[rows], size).items():
                     if proximal.active:
                         gradient += proximal.gradient(name, parameters[name])
                     parameters[name] -= ctx.config["rate"] * optimizers[name].direction(gradient)
-            if _silo(ctx) < ctx.config["faulty"]:
+            if silo_number(ctx) < ctx.config["faulty"]:
                 for name, start in received.items():
                     parameters[name] = start + FAULT * (parameters[name] - start)
         return umbel.Update(parameters)
 
     def evaluate(self, parameters: Weights, ctx: umbel.Context) -> umbel.Evaluation:
-        inputs, labels = _examples(ctx, held_out=True)
-        return umbel.Evaluation(len(labels), _metrics(parameters, inputs, labels))
+        inputs, labels = self.load_examples(ctx, held_out=True)
+        return umbel.Evaluation(len(labels), self.compute_metrics(parameters, inputs, labels))
 
 
 app = Network()

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 from umbel.client.loader import imports_from
@@ -53,6 +54,32 @@ def test_a_default_is_about_as_good_as_fedavg(cell: Cell, setting: str, situatio
     assert [line for line in outcome.notices.splitlines() if "is left out, so it is" not in line] == []
 
 
+@pytest.mark.parametrize("work", ["fine-tuning", "regression", "BatchNorm"])
+def test_the_remedy_for_slow_convergence_holds_on_other_work(cell: Cell, work: str) -> None:
+    assert cell("FedAvgM", work).accuracy > cell("FedAvg", work).accuracy - TOLERANCE > 0.4
+
+
+def test_the_gradients_through_batchnorm_equal_finite_differences(cell: Cell) -> None:
+    import other_work
+
+    random = np.random.default_rng(0)
+    inputs = random.normal(size=(6, 5))
+    labels = np.arange(6)
+    weights = {name: array.astype(float) for name, array in other_work.draw_weights(5, random).items()}
+    for layer in ("first", "third"):
+        for name in ("scale", "running_mean", "running_var"):
+            weights[f"{layer}.{name}"] = random.uniform(0.5, 1.5, other_work.WIDTH)
+
+    def loss_after(name: str, step: np.ndarray) -> float:
+        log_probabilities, _ = other_work.forward(weights | {name: weights[name] + step}, inputs, training=True)
+        return -log_probabilities[np.arange(6), labels].mean()
+
+    for name, gradient in other_work.batch_norm.compute_gradients(weights, inputs, labels, 6).items():
+        step = random.normal(0, 1e-8, gradient.shape)
+        difference = (loss_after(name, step) - loss_after(name, -step)) / 2
+        assert (gradient * step).sum() == pytest.approx(difference, rel=1e-4)
+
+
 def test_silos_that_are_all_cut_short_give_a_good_model_and_are_told_once(cell: Cell) -> None:
     outcome = cell("FedAvg", "all slow")
     assert outcome.accuracy > cell("FedAvg", "skewed").accuracy - TOLERANCE
@@ -86,6 +113,8 @@ def test_krum_costs_accuracy_on_skewed_data_as_the_manual_says(cell: Cell) -> No
         ("Rescale", "all slow", "no silo did all its steps"),
         ("FedNova's paper", "unequal", "spec.strategy.parameters.cap: selects the step"),
         ("q-FedAvg's paper", "Adam", "clientLearningRate: selects the step"),
+        ("FedAdagrad", "fine-tuning", "--sweep strategy.parameters.serverLearningRate="),
+        ("FedAdam", "regression", "--sweep strategy.parameters.serverLearningRate="),
         ("much momentum", "momentum", "spec.model.keep"),
         ("SCAFFOLD", "Adam", "spec.model.keep"),
         ("Member", "skewed", "leaves little of the model"),
