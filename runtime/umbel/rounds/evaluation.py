@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from umbel.rounds.attempt import NOT_ELIGIBLE
 from umbel.sdk.pooled import Pooled
 
 # The protocol's reasons for declining that a further attempt would meet again.
@@ -33,6 +34,7 @@ class EvaluationAttempt:
     timeout: float = math.inf  # the one from which the deadline was computed
     is_initial: bool = False  # it is that of spec.evaluation.initial
     unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
+    ineligible: set[str] = field(default_factory=set)  # those in ``declined`` that could do it at another time
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -74,6 +76,12 @@ class EvaluationAttempt:
             self.declined.add(silo)
             if reason in CODE_FAULTS:
                 self.unable.add(silo)
+            elif reason == NOT_ELIGIBLE:
+                self.ineligible.add(silo)
+
+    def failed_by_ineligibility(self, quorum: int) -> bool:
+        """Whether fewer than ``quorum`` silos have answered only because others were not eligible."""
+        return len(self.counted) < quorum <= len(self.counted) + len(self.ineligible - self.test_silos)
 
     def extend(self, timeout: float) -> bool:
         """Moves the deadline if ``timeout`` is longer than the evaluation's. Returns whether it has moved."""

@@ -63,7 +63,7 @@ class InitialEvaluation:
         if self.is_missing:
             return {
                 NO_INITIAL_METRICS: "spec.evaluation.initial: the initial model has no metrics; check the silos' logs, "
-                "spec.evaluation.timeoutSeconds and the privacy thresholds"
+                "spec.evaluation.timeoutSeconds, the privacy thresholds, and whether repeats have used up its budget"
             }
         if self.worse_in_a_row >= (1 if ended else WORSE_IN_A_ROW):
             return {

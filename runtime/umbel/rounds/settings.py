@@ -63,6 +63,11 @@ class RoundSettings:
         within = self.noise is None or self._saved.evaluations < self.noise.plan.evaluations
         return self.evaluate_every > 0 and within
 
+    @property
+    def has_budget_for_all_evaluations(self) -> bool:
+        """Whether the privacy budget, if there is one, still has room for as many evaluations as the job plans."""
+        return self.noise is None or self._saved.evaluations + self.noise.evaluations <= self.noise.plan.evaluations
+
     def is_candidate(self, version: int) -> bool:
         """Whether ``model.keep`` or ``stopWhen`` may make this version of the model a result of the job, or
         ``evaluation.initial`` compares the results with it."""

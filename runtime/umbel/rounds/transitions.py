@@ -21,6 +21,7 @@ from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.members.membership import GONE_AFTER
 from umbel.rounds.saved_state import CONTINUED, NOT_CLOSED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
@@ -182,7 +183,7 @@ def _open_round(state: State) -> bool:
     state.membership.send_to_rest(state.going_on())
     goal = state.terms.updates(state.membership.quorum_member_count())
     if _initial_evaluation_due(state):
-        return _has_gathered(state, wanted=state.membership.expected_evaluators()) and _open_evaluation(state)
+        return _open_initial_evaluation(state)
     if state.bound:
         if not all(map(state.membership.is_available, state.bound)):
             return False
@@ -399,6 +400,25 @@ def _initial_evaluation_due(state: State) -> bool:
     return is_asked and state.terms.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
 
 
+def _open_initial_evaluation(state: State) -> bool:
+    if not state.terms.has_budget_for_all_evaluations:
+        # One more repeat would spend what is planned for the last model, whose metrics matter more.
+        state.saved.initial = InitialEvaluation(is_missing=True)
+        state.saved.evaluated = 0
+        state.unsaved = True
+        return True
+    return _has_gathered(state, wanted=state.membership.expected_evaluators()) and _open_evaluation(state)
+
+
+def _awaits_eligible_silos(state: State, evaluation: EvaluationAttempt) -> bool:
+    """Whether to repeat the initial evaluation once a quorum is eligible, for which round 1 would wait anyway.
+
+    It is the job's first task, so only its answers have told the server which silos are not eligible.
+    """
+    may_repeat = evaluation.is_initial and state.end is None and state.job.spec.pool is None
+    return may_repeat and evaluation.failed_by_ineligibility(state.terms.quorum)
+
+
 def _open_evaluation(state: State) -> bool:
     busy = state.going_on()
     # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
@@ -408,6 +428,8 @@ def _open_evaluation(state: State) -> bool:
     evaluation.timeout = state.terms.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
+    if evaluation.is_initial and state.evaluation is not None:
+        evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
     if state.terms.noise is not None:
         state.saved.evaluations += 1
@@ -430,7 +452,7 @@ def _while_evaluating(state: State) -> bool:
         return False
     for silo in sorted(evaluation.awaited):
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
-    if over:
+    if over and not _awaits_eligible_silos(state, evaluation):
         if state.end is None:
             _note_late_evaluators(state, evaluation)
         state.phase = Phase.RELEASING

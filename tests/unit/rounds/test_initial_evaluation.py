@@ -14,6 +14,7 @@ from umbel.rounds import actions as do
 SILOS = ("s0", "s1", "s2", "s3")
 ASKED = {"initial": True}
 ACCURACY = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
+NOISE = {"differentialPrivacy": {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1}}
 
 
 def evaluate_initial(released: dict[str, float], **spec: Any) -> Play:
@@ -95,7 +96,43 @@ def test_silos_that_are_too_slow_cost_only_the_initial_metrics() -> None:
 
 def test_only_a_privacy_budget_makes_it_a_term() -> None:
     assert JobTerms.of(job(evaluation=ASKED)).digest == JobTerms.of(job()).digest
-    noise = {"differentialPrivacy": {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1}}
-    without, asking = (job(privacy=noise, metrics=ACCURACY, evaluation=fields) for fields in ({}, ASKED))
+    without, asking = (job(privacy=NOISE, metrics=ACCURACY, evaluation=fields) for fields in ({}, ASKED))
     assert (noise_of(without).evaluations, noise_of(asking).evaluations) == (2, 3)
     assert changed_since(state_settings(without), asking) == ["spec.evaluation.initial"]
+
+
+@pytest.mark.parametrize("eligible", [0, 2])
+def test_like_round_1_it_waits_until_a_quorum_is_eligible(eligible: int) -> None:
+    play = Play(job(evaluation=ASKED))
+    play.join_all()
+    play.evaluate(*SILOS[:eligible])
+    for silo in SILOS[eligible:]:
+        play.decline(silo, evaluation=True, reason="DECLINE_NOT_ELIGIBLE")
+    play.wait(3600)
+    assert play.reason == "QuorumNotEligible"
+    for silo in SILOS[eligible:3]:
+        play.declare(silo)
+    # A client answers a task that it knows with its earlier reply.
+    assert [opened.attempt for opened in of(play.done, do.OpenEvaluation)] == [1, 2]
+    play.evaluate(*SILOS[:3])
+    assert only(play.done, do.CloseEvaluation).silos == 3
+    play.evaluated(loss=1.0)
+    assert (play.phase, warnings(play)) == ("Training", [])
+
+
+def test_it_does_not_wait_for_a_silo_that_the_quorum_can_spare() -> None:
+    play = Play(job(evaluation=ASKED))
+    play.join_all()
+    play.decline("s0", evaluation=True, reason="DECLINE_NOT_ELIGIBLE")
+    assert only(play.evaluate(*SILOS[1:]), do.CloseEvaluation).missing == 1
+
+
+def test_its_repeats_leave_the_privacy_budget_for_the_last_model() -> None:
+    """The budget has three evaluations: the initial one, the last one, and one repeat."""
+    play = Play(job(privacy=NOISE, metrics=ACCURACY, evaluation=ASKED, rounds={"total": 1}))
+    for _ in range(2):
+        assert only(play.join_all(), do.OpenEvaluation).round == 0
+        play = play.restart()
+    play.join_all()
+    assert (play.phase, warnings(play)) == ("Training", ["NoInitialMetrics"])
+    assert only(play.whole_round(accuracy=0.9), do.OpenEvaluation).round == 1
