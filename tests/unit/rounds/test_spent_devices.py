@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 
-from unit.rounds.play import Play, job, last
+import pytest
+from unit.rounds.play import Play, job, last, of
 from unit.rounds.test_pool import SMALL, phones, sent_away
 
 from umbel.rounds import actions as do
@@ -78,3 +79,21 @@ def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
     assert list(sent_away(play.decline("phones/1", reason="DECLINE_NOT_ELIGIBLE"))) == phones(1)
     join(play, 1, 4, 5, left=1)
     assert sorted(last(play.done, do.OpenRound).cohort) == phones(1, 4, 5)
+
+
+@pytest.mark.parametrize(("mode", "updates_in_sum"), [("Synchronous", 1), ("Buffered", 2)])
+def test_only_in_buffered_mode_can_a_restarted_device_be_in_one_sum_twice(mode: str, updates_in_sum: int) -> None:
+    """The manual states this limit, and it is why the bound needs synchronous rounds."""
+    rounds = {"updates": 3, "overSelection": 2.0, "gatherSeconds": 0, "mode": mode}
+    privacy = {**SMALL, "differentialPrivacy": {**NOISE, "maxParticipations": None}}
+    unbounded = job(0, pool={"name": "phones"}, rounds=rounds, privacy=privacy, suspend=True)
+    play = Play(unbounded, members=PoolMembership("phones", updates=3, waiting=100, rest=0, seed=7, now=1000.0))
+    old_name, new_name = phones(4, 5)
+    play.join(*phones(1, 2, 3), old_name)
+    play.tell(ev.Resumed())
+    play.updates(*phones(1, 2, 3))
+    # The device uploads between the rounds, loses power and returns. The server holds its update until round 2.
+    play.join(new_name)
+    play.committed()
+    actions = play.update(old_name, round=1) + play.update(new_name)
+    assert [fold.round for fold in of(actions, do.Fold)] == [2] * updates_in_sum
