@@ -60,6 +60,7 @@ def apply(layout: Layout, model: Flat, difference: Flat) -> Iterator[None]:
 
 def _advance_encoded(master: NDArray[Any], values: NDArray[Any], encoded: Flat) -> bool:
     """Returns whether the new ``values`` are finite."""
+    # The compiled loop stops before a block that might not stay finite. NumPy does the rest, and checks it.
     done = loops.advance_weights(master, values, encoded)
     if done.values == len(values):
         return True
