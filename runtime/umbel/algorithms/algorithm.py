@@ -216,10 +216,12 @@ class Algorithm(FedAvg):
 
     def state(self) -> dict[str, NDArray[Any]]:
         arrays = {name: np.asarray(value) for name, value in self.kept.items()}
+        # An empty state would pass for a new job's, and a restart would bring the constructor's arrays back.
         return arrays or ({EMPTIED: np.zeros(1)} if self._prefilled else {})
 
     def restore(self, state: Mapping[str, NDArray[Any]]) -> None:
         """A new job is restored from no state. Then what a constructor has put into ``kept`` stays."""
+        # Our constructor cannot know this, since a subclass fills ``kept`` after it. No round has run yet.
         if self._prefilled is None:
             self._prefilled = bool(self.kept)
         if state or not self._prefilled:
