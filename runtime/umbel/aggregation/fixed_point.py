@@ -122,6 +122,7 @@ def encode(answer: object, silos: int) -> tuple[Form, Words]:
         part = words[start : start + entry.words]
         values = arrays[entry.name].reshape(-1)
         if entry.type == FLOAT:
+            # A word has room for the limbs of 2^11 answers, and a job has at most 1,000 silos.
             _split_into_limbs(entry.name, values, part.reshape(LIMBS, values.size))
         elif values.size and max(int(values.max()), -int(values.min())) >= 2**63 // silos:
             raise Unencodable("OutOfRange", entry.name, "is too large for a sum in int64; use floats")
