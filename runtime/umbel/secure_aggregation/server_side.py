@@ -191,6 +191,8 @@ class SecureServer:
     def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
         if CARRIES not in features and has_buffers(model.query):
             return "CARRIES"
+        # Each silo scales its own update, so it has to follow the server's rule. With NO_SCALING, a client only asks
+        # which job this is.
         return None if NO_SCALING in features or ScalingRule.of_job(self._job).agrees(features) else "SCALING"
 
     def complete_welcome(self, welcome: pb.Welcome, model: GlobalModel) -> None:

@@ -230,6 +230,8 @@ class MaskingSilo:
         min_threshold = silo_count if everyone else max(LEAST_THRESHOLD, silo_count // 2 + 1, terms.min_cohort)
         if silo_count < LEAST_THRESHOLD or context.threshold != terms.threshold or terms.threshold < min_threshold:
             raise Objection(f"a sum of {context.threshold} among {silo_count} silos is not approved, or not secure")
+        # Everyone promises that no update can be made to dominate the sum. A large weight would do that, and so would
+        # a strategy that scales by the loss, given a model on which only one silo does badly.
         if terms.secure_aggregation == "Everyone" and strategies.has(terms.strategy, Trait.TRAINING_LOSS):
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
         if terms.weights is not None and (everyone or not terms.silos.keys() <= terms.weights.keys()):

@@ -52,6 +52,7 @@ def mask_update(
         raise Objection("this silo's algorithm has other parameters than those that all silos have signed")
     if context.cohort[silo.silo] not in declared_examples:
         raise Objection("the server gives this silo a weight that it has not declared")
+    # Half precision has so few values that the server could search for those that give the weighted sum.
     if query.down.half_precision and silo.terms.weighting != "Uniform":
         raise Objection("a sum of half-precision updates with unequal weights could reveal the single updates")
     if open_sum.sum is not None and not open_sum.sum.has_carries and has_buffers(query):
@@ -59,6 +60,7 @@ def mask_update(
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
     open_sum.steps = [header.steps_done, header.steps_planned]
     # Nothing says how far such a training came. A third element keeps a later, full one from matching in the journal.
+    # Two stopped ones would match, but the client does not stop a repeated training for a deadline.
     if stopped and not header.steps_done:
         open_sum.steps.append(1)
     blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)
