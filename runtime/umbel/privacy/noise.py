@@ -46,6 +46,8 @@ class Noise:
     def training(self) -> list[Allowance]:
         """Returns the Rényi cost that one attempt at training may have: at the job's order, and at the ledger's."""
         allowance = self.terms.allowance.part(self.terms.plan.training)
+        # A silo's ledger adds up the costs of its jobs at one order of its own. With sampled batches, keeping the
+        # limit at the job's order does not imply keeping it there.
         return [allowance, allowance.at(self.ledger_order)] if self.ledger_order else [allowance]
 
     def tight(self) -> Callable[[float, int], float] | None:

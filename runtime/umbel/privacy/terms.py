@@ -242,6 +242,7 @@ class JobTerms:
     def for_silo(self, silo: str) -> JobTerms:
         """Returns the terms that the hub shows to one silo. Unless all silos have to sign the same terms, it does not
         see the others' `config`, and its approval outlasts changes of the list of silos."""
+        # ``client`` is a command line only under secure aggregation (see `for_agents`), and a test silo signs nothing.
         if self.only_evaluates(silo) and ScriptCommand.of(self.client):
             return replace(self, client=STAND_IN)  # by which its client knows that a script has to run to its end
         if self.secure_aggregation or self.program or not (self.silos or self.test_silos):
