@@ -100,6 +100,7 @@ def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) 
     x, y, weights = keras.utils.unpack_x_y_sample_weight(data)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
+    # `KerasTest` loads the task's model, once `evaluate` has built the weights. The 0 is ``verbose``.
     values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, held_out)], return_dict=True)
     _pool_metrics(run, model, held_out, values)
 

@@ -140,6 +140,7 @@ class TrainerRun(ScriptRun):
             if is_batched and self._silo.ranks > 1:
                 # With any other sampler, it is unknown whether the dataset is the rank's part or the whole.
                 if isinstance(data.sampler, torch.utils.data.DistributedSampler):
+                    # Lightning wraps a script's own sampler as this one's dataset, which may then be a subset.
                     return min(len(data.dataset), len(data.sampler.dataset))
             elif is_batched:
                 # A sampler may draw a subset, or more rows than there are.
