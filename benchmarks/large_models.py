@@ -121,7 +121,7 @@ def fused(options: argparse.Namespace) -> None:
     def measure(codec: str, runtime: Path | None = None) -> tuple[float, float, bytes]:
         """Returns the CPU seconds of the server and of all silos, and the digest of the final weights."""
         spec = app_section(options.megabytes, options.dtype)
-        work = Work(0, 10, timeout=3600, compression=codec, strategy="{name: DiLoCo}", spec=spec)
+        work = Work(0, options.rounds, timeout=3600, compression=codec, strategy="{name: DiLoCo}", spec=spec)
         with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
             samples = run(Path(folder), work, SILOS[: options.silos], runtime=runtime)
             digest = xxhash.xxh3_128_digest(read_model(result_in(Path(folder)), mapped=True)[1].data)
@@ -243,6 +243,7 @@ def main() -> None:
     parser.add_argument("--cgroup", type=Path, help="the cgroup below which the limited ones are made")
     parser.add_argument("--megabytes", type=int, default=200, help="for `compare` and `fused`")
     parser.add_argument("--dtype", choices=("bfloat16", "float32"), default="bfloat16", help="for `fused`")
+    parser.add_argument("--rounds", type=int, default=10, help="for `fused`; a large model needs only 5")
     parser.add_argument("--model", default="distilbert/distilgpt2", help="for `trainer`")
     parser.add_argument("--silos", type=int, choices=(1, 2), default=2, help="for `fused` and `trainer`")
     options = parser.parse_args()

@@ -19,7 +19,10 @@ DETAIL = "is_detail"  # an attribute of the log's warnings that an event already
 
 @dataclass(frozen=True, slots=True)
 class RoundEnded:
-    """``total`` is 0 if no task has named it. ``metrics``: the pooled ones, if this round's were released."""
+    """The end of a round.
+
+    ``total`` is 0 if no task has named it. ``metrics``: the pooled ones, if this round's were released.
+    """
 
     round: int
     total: int

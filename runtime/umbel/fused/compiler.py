@@ -43,7 +43,8 @@ def compile_kernels(kernels: Sequence[Kernel], is_stopped: Callable[[], bool] = 
             if kernel not in compiled and not is_stopped():
                 compiled[kernel] = compile_kernel(*kernel)
     except Exception as error:  # such as a Numba that does not know this NumPy, or a ban on executable memory
-        log.warning("Numba has failed with %s, so the slower NumPy code runs", type(error).__name__)
+        # The server's log takes no text, but the class of an attached exception and the module that has raised it.
+        log.warning("Numba has failed with %s, so the slower NumPy code runs", type(error).__name__, exc_info=True)
 
 
 def compile_in_background(kernels: Sequence[Kernel]) -> None:

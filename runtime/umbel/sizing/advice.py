@@ -46,9 +46,10 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
     rounds = job.spec.rounds
     evaluation = job.spec.evaluation
     training = transfers.seconds(link) if rounds.total else 0
+    first_training = training + transfers.first_extra / link if rounds.total else 0
     evaluating = transfers.exact / link if evaluation.every_rounds else 0
     for setting, allowed, needed, work in (
-        ("spec.rounds.timeoutSeconds", rounds.timeout_seconds, training, "training"),
+        ("spec.rounds.timeoutSeconds", rounds.timeout_seconds, first_training, "training"),
         ("spec.evaluation.timeoutSeconds", evaluation.timeout_seconds or math.inf, evaluating, "evaluating"),
         ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, rounds.total * training, "all training"),
     ):

@@ -49,6 +49,7 @@ class Transfers:
         updates: How many uploads the round needs.
         usual_at_once: What ``at_once`` is for a server without a memory limit of its own.
         limit_for_all: See `SpareMemory`.
+        first_extra: What a silo downloads beyond ``down`` in round 1, where it has no model to add a difference to.
     """
 
     down: int
@@ -58,6 +59,7 @@ class Transfers:
     updates: int
     usual_at_once: int = 0
     limit_for_all: int = 0
+    first_extra: int = 0
 
     def seconds(self, link: float) -> float:
         """Returns the time that they take if each silo's link carries ``link`` bytes per second, and the server's link
@@ -160,7 +162,10 @@ class _ArraySizes:
         usual_at_once = self._uploads_at_once(self.spec.server.upload_bytes)
         at_once = self._uploads_at_once(spare.upload_bytes) if spare.upload_bytes else usual_at_once
         down = self.encoded_model or self.model
-        return Transfers(down, self.model, self.sent, at_once, self.updates, usual_at_once, spare.limit_for_all)
+        first_extra = max(0, self.model - down) if self.by_differences else 0
+        return Transfers(
+            down, self.model, self.sent, at_once, self.updates, usual_at_once, spare.limit_for_all, first_extra
+        )
 
     def _uploads_at_once(self, upload_bytes: int | None) -> int:
         if self.spools:

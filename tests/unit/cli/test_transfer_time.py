@@ -15,11 +15,12 @@ MB = 1_000_000
 MODEL = ModelSize(Layout.build([("w", "float32", (175 * MB // 4,), False)]))
 
 
-def job(timeout: int) -> FederatedJob:
+def job(timeout: int, codec: str = "None") -> FederatedJob:
     """Its server has room for two uploads at a time."""
     silos = [{"name": f"silo-{n}", "dataset": "none"} for n in range(10)]
     spec = {"app": {"client": "a:b"}, "silos": silos, "rounds": {"total": 1, "timeoutSeconds": timeout}}
     spec["server"] = {"uploadMemory": "64Mi"}
+    spec["compression"] = {"updates": codec, "model": codec}
     found = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "x"}, "spec": spec}
     return manifest.resolve(FederatedJob.model_validate(found))
 
@@ -40,6 +41,20 @@ def test_a_round_without_time_for_its_transfers_is_a_warning_that_names_the_sett
     text = "\n".join(estimate(job(60), MODEL, 12.5 * MB))
     assert "warning: spec.rounds.timeoutSeconds: 60 s is not enough" in text
     assert "set it to 84 plus" in text
+
+
+def test_the_timeout_has_to_hold_the_whole_model_that_int4_sends_first() -> None:
+    """At 10 Mbit/s, the 175 MB of round 1 take 140 s, and a later difference takes 19 s."""
+    text = "\n".join(estimate(job(130, "Int4"), MODEL, 1.25 * MB))
+    assert "warning: spec.rounds.timeoutSeconds: 130 s is not enough" in text
+    assert "in round 1 and after a restart: none" in text
+
+
+@pytest.mark.parametrize(
+    ("codec", "link", "is_advised"), [("None", MB, True), ("Int4", MB, False), ("None", 10_000 * MB, False)]
+)
+def test_compression_is_advised_if_the_links_take_longest(codec: str, link: int, is_advised: bool) -> None:
+    assert ("spec.compression shortens" in "\n".join(estimate(job(600, codec), MODEL, link))) == is_advised
 
 
 def test_with_time_left_it_says_how_much() -> None:

@@ -43,7 +43,7 @@ def transfer_times(job: FederatedJob, needs: JobNeeds, link: float) -> Iterator[
         yield f"    the server receives {transfers.at_once} updates at a time: {all_sent} for all"
         if transfers.limit_for_all:
             limit = f"{math.ceil(transfers.limit_for_all / GIB)}Gi"
-            yield f"    spec.server.resources.limits.memory: {limit} makes room for all"
+            yield f"    spec.server.resources.limits.memory: {limit} makes room for all, in {in_seconds(sending)}"
         else:
             yield "    spec.server.uploadMemory makes room for more"
     elif transfers.updates > transfers.usual_at_once:
@@ -52,6 +52,9 @@ def transfer_times(job: FederatedJob, needs: JobNeeds, link: float) -> Iterator[
     left = job.spec.rounds.timeout_seconds - time.links - time.silo_codecs - time.silo_disk
     if left > 0:
         yield f"    {in_seconds(left)} of the round are left for training"
+        if transfers.first_extra:
+            left_at_first = left - transfers.first_extra / link
+            yield f"      in round 1 and after a restart: {in_seconds(left_at_first) if left_at_first > 0 else 'none'}"
 
 
 def round_times(needs: JobNeeds, link: float) -> Iterator[str]:
@@ -72,6 +75,9 @@ def round_times(needs: JobNeeds, link: float) -> Iterator[str]:
     yield f"  beside the training: about {in_seconds(sum(time))}, with {machines}"
     yield f"    {largest}: {in_seconds(shares[largest])}, the largest share"
     yield from (f"    {name}: {in_seconds(shares[name])}" for name in others if shares[name])
+    is_uncompressed = work.update_codec == work.model_codec == "None"
+    if is_uncompressed and time.links == max(time):
+        yield "    spec.compression shortens the time on the links"
     if work.server_fuses and not is_installed():
         faster = in_seconds(sum(_estimate(needs, link, has_numba=True)))
         yield f"    with the extra umbel[fast], which Umbel's images have: about {faster}"
