@@ -151,7 +151,11 @@ class Distribution:
         return bins
 
     def _meets_a_rank(self, edge: float, percents: Sequence[float]) -> bool:
-        """Whether the rows below the edge, with a percentile's interval, would rule out one value more or less."""
+        """Whether the rows below the edge, with a percentile's interval, would bound the suppressed number of values.
+
+        If 50 values lie below the edge and the median does not, there are at least 101. In a group of 102 rows with
+        a few missing values, exactly one is then missing.
+        """
         below = self._below[np.searchsorted(self._edges, edge)]
         ranks = ((self.rows - 1) * percent / 100 for percent in percents)
         return any(below in (math.floor(rank), math.ceil(rank) + 1) for rank in ranks)

@@ -85,7 +85,7 @@ def maximize_likelihood(
     asked = 0
     while asked < MAX_QUESTIONS:
         step = inverse(point.information) @ point.gradient
-        length = float(step @ point.gradient)  # squared, in standard errors
+        length = float(step @ point.gradient)  # squared, in standard errors at a dispersion of 1
         is_only_noise = previous_length <= length < 1e-9  # tiny steps have stopped shrinking
         if length < CONVERGED or is_only_noise or (quadratic and asked == 2):
             return point

@@ -32,7 +32,7 @@ MISSING = "(missing)"
 def frames(result: Json) -> dict[str, Any]:
     """Returns the tables by name, like ``glm`` and ``describe.levels``. A second step of a kind is ``glm2``.
 
-    A frame's ``attrs`` have the numbers of silos and rows source it.
+    A frame's ``attrs`` have the numbers of silos and rows behind it.
     """
     import pandas as pd  # an extra
 

@@ -39,6 +39,7 @@ def error_slack(error: float, step: float) -> float:
 
     With n persons the step is at least 3 / √n errors, and the error moves by at most 1.5% or 1.9 / n of itself.
     """
+    # Those are bounds on half of `rounded.numbers.error_step`. The result lacks n, but (step / error)² / 4 ≥ 2.25 / n.
     return error * min(0.5, max(0.016, (step / error) ** 2 / 4))
 
 

@@ -73,8 +73,10 @@ def _is_closed(bar: Json) -> bool:
 
 
 def _with_shares(wording: Wording, summary: Json, rows: int, column: Json) -> list[Json]:
-    """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
-    group is taken to miss values as often as all rows do."""
+    """Returns a group's bins, each with its share. ``rows``: the group's size. ``column``: the summary of all rows.
+
+    An exact result suppresses the last bin if it suppresses the group's number of values, so that is estimated.
+    """
     bins = summary["histogram"]
     if wording.is_rounded:
         return [{**bar, "share": bar["count"] and bar["count"] / summary["count"]} for bar in bins]
@@ -82,9 +84,11 @@ def _with_shares(wording: Wording, summary: Json, rows: int, column: Json) -> li
     if bins[-1]["count"] is not None:
         last = bins[-1]["count"] / total
     elif column["missing"] is None:
+        # Only a few values are missing, so they are drawn as a part of the last bin.
         last = 1 - total / rows
         total = rows
     else:
+        # The last bin gets no share, and the group is taken to miss values as often as all rows do.
         last = None
         total = max(total + 1, rows * column["count"] / (column["count"] + column["missing"]))
     return [*({**bar, "share": bar["count"] / total} for bar in bins[:-1]), {**bins[-1], "share": last}]
@@ -147,7 +151,7 @@ def forest(wording: Wording, model: Json, ratio: str | None, table: ReportTable)
             text(WIDE - RIGHT, y + 4, wording.p(row["p"]), "end", "ink"),
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
-    basis = [wording.basis(model)] if "family" in model else []  # a Cox model has its curve among the notes
+    basis = [wording.basis(model)] if "family" in model else []  # a Cox model has its basis among the notes
     context = [
         f"{table.title}.",
         *basis,

@@ -2,6 +2,8 @@
 
 A step says that nobody had the event until then. Where only the ends of a stretch are published, that would be false.
 So such a stretch is a straight line, and a dashed one if it is longer than the curve's interval.
+
+Only an exact result with `minExamples: 1` publishes a whole curve. The key ``censoredAt`` marks such a curve.
 """
 
 from __future__ import annotations

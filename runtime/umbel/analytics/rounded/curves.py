@@ -149,6 +149,9 @@ class _Curve:
                 self._variance[start:end] += error**2
         # Unlike the variance, the worst case grows along a flat stretch: rounding may hide four events at its end.
         drop_per_event = np.maximum.accumulate(np.append(1, self._survival[:-1]) / np.maximum(at_risk, 1))
+        # Each rounded total is off by up to half a step. With d for the drop per event, one event in the latest total
+        # moves the curve by d, and one in all earlier totals by up to d - d[0]. One row at risk adds about
+        # (1 - survival) · d[0].
         self._max_error = COUNT_STEP / 2 * (2 * drop_per_event - self._survival * drop_per_event[0])
 
     def publish(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:

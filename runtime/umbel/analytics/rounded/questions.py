@@ -81,6 +81,7 @@ class RoundedQuestions:
         width = len(design.parameters)
         means, scales = (check_array(values, (width,))[:, None] for values in (means, scales))
         total = Headcount(3)
+        # The last cell is not the intercept's. It stays 0, so that a model without parameters has no empty arrays.
         nonzero = Headcount(3, width + 1)
         sides = Headcount(3, width + 1, 2)
         powers = np.zeros((2, width + 1, 2))

@@ -110,10 +110,15 @@ def _replace_statistics(summary: dict[str, Any], lines: list[dict[str, float]]) 
 
 
 def _round_moments(mean: float, scale: float, sums: Floats, min_count: int) -> dict[str, float]:
-    """The variance is that for sampling weights, as with NumPy's ``aweights``."""
+    """Returns the rounded mean and deviation from their `SUMS`, or nothing if one row or person decides them.
+
+    The variance is that for sampling weights, as with NumPy's ``aweights``.
+    """
     weight, squared_weight, _, squares, second, fourth = sums
+    # (Σw)² / Σw² is Kish's effective number of rows. A variance needs more than one.
     if not weight**2 > squared_weight or (min_count > 1 and is_dominated(second, fourth)):
         return {}
     deviation = scale * math.sqrt(squares / (weight - squared_weight / weight))
+    # The floor is 3 SD / n, as without weights, with that number for n.
     step = mean_step(scale / weight, second, fourth, floor=3 * deviation * squared_weight / weight**2)
     return {"mean": round_to_step(mean, step), "std": round_to_step(deviation, step), "step": step}

@@ -19,7 +19,7 @@ class TreeRows:
 
     These are the rows that pass the filter and have a target, or none if there are fewer than `minSiloRows`. A feature
     with fewer values than that counts as missing in all rows. ``offered`` says for each feature whether it has values,
-    and ``dropped`` counts the rows without_target a target.
+    and ``dropped`` counts the rows without a target.
     """
 
     def __init__(self, ctx: QuestionContext, analysis: Analysis, step: Trees) -> None:
