@@ -188,7 +188,11 @@ class KerasClient(Adapter):
         return super().fit(parameters, ctx)
 
     def _try_evaluate(self, parameters: Mapping[str, Any], ctx: Context) -> None:
-        """Finds out whether `evaluate` adapts a Normalization layer, before a training uses the pooled statistics."""
+        """Finds out whether `evaluate` adapts a Normalization layer, before a training uses the pooled statistics.
+
+        Such a layer is evaluated with the silo's own statistics, so it has to be trained with those too. `_measure`
+        notes it in the holder's ``unpooled``. The metrics and any changes to the context are discarded.
+        """
         batches = self._examples.test(ctx)
         saved_context = changed(ctx, {})
         batches = batches if self._held_out_count(batches) else self._examples.train(ctx)

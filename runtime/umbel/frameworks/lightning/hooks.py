@@ -223,6 +223,7 @@ class RoundHooks:
             for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
                 parameter.requires_grad_(bool(trainable))
         self.undo.enter_context(timeline.rewound_afterwards(module))
+        # This notes the optimizers' settings as they were configured, so it comes before the replay changes them.
         changes = HookChanges(trainer, module, self._ctx, self._state)
         # Schedulers and Lightning's own callbacks are replayed without data.
         timeline.replay(start, module)
@@ -231,7 +232,9 @@ class RoundHooks:
         # What the user's hooks have done cannot be replayed, and comes from the silo's state.
         changes.parts = self._list_stateful_parts(trainer, module, timeline)
         averaging = package_of(module).callbacks.StochasticWeightAveraging
-        if any(isinstance(callback, averaging) for callback in trainer.callbacks):  # it takes over the learning rate
+        if any(isinstance(callback, averaging) for callback in trainer.callbacks):
+            # It takes over the learning rate and begins again in each round, so its rate must not be carried as a
+            # hook's change. Only the parts are restored, and `on_train_end` stores them.
             self._stored_at_end = changes.parts
             for part in changes.parts:
                 part.restore()
