@@ -73,7 +73,7 @@ def test_what_topk_leaves_out_comes_with_later_updates() -> None:
     job, trained = JoinedJob("", 0, {}, layout, codec="topk"), TrainedBatch(update, [1], [1], [{}], [False], [{}])
     for _ in range(200):
         sent = update.copy()
-        topk_error_feedback.carry(job, sent[np.newaxis], trained)
+        topk_error_feedback.sparsify(job, sent[np.newaxis], trained)
         encoded = b"".join(encode("topk", layout, cut(sent, [64, 4096])))
         total += layout.views(decoded("topk", layout, encoded))["w"]
     assert len(encoded) < layout.nbytes / 15

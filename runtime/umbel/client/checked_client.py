@@ -29,7 +29,7 @@ from umbel.core import example_dp
 from umbel.core.caller import Unfinished, UserTaskWorker
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
-from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
+from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
@@ -179,8 +179,8 @@ class CheckedClient(UserTaskWorker):
             self._unstored = task, state, result
             return result if stores_later and result.receipt else self.store()
         may_be_best = isinstance(result, EvaluationReply) and task.best_round is not None
-        if may_be_best and self.files is not None and self._participant.has_own_models:
-            evaluated = self._participant.own_parameters(self._batch(task, state))
+        if may_be_best and self.files is not None and self._participant.has_personal_models:
+            evaluated = self._participant.get_personal_weights(self._batch(task, state))
             try:
                 self.files.best_personal.propose(evaluated, task.round)
             except OSError as error:
@@ -272,9 +272,9 @@ class CheckedClient(UserTaskWorker):
         """Stores the final model together with the private parameters, and passes both to the user's client. Raises
         OSError."""
         self._remove_old_checkpoints(task)
-        batch = self._participant.own_models(self._batch(task, state))
+        batch = self._participant.personalize(self._batch(task, state))
         progress = Progress()
-        parameters, context = self.arguments(batch, 0, progress)
+        parameters, context = self.make_arguments(batch, 0, progress)
         path = self.files.keep_final(parameters, task, file_metadata(self.job.config)) if self.files else Path()
         try:
             self._app.finished(parameters, context)
@@ -283,7 +283,7 @@ class CheckedClient(UserTaskWorker):
             self._notices.tell(notices.CODE, str(error))
         except BaseException:
             log.exception("the client's `finished` raised; the model is stored nevertheless")
-        self.pass_on(self._info.silo, progress)
+        self.forward_remarks(self._info.silo, progress)
         return path
 
     def _batch(self, task: TaskRequest, state: State) -> TaskBatch:
@@ -335,7 +335,7 @@ class CheckedClient(UserTaskWorker):
         if self._notices.tell(kind, text, about):
             log.warning("round %d: %s", self._task.round, text)
 
-    def fault(self, method: str, error: BaseException) -> str:
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
         raise error
 
     def context(self, silo: str, fields: dict[str, Any]) -> Context:

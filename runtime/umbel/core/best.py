@@ -9,17 +9,18 @@ from umbel.job import FederatedJob
 from umbel.rounds.actions import Comparison
 
 
-def better(
+def describe_if_best(
     job: FederatedJob, values: Mapping[str, float], best: Mapping[str, Any], silos: Comparison = "Same"
 ) -> dict[str, Any]:
     """Returns the metric and its value if a model with these values is better than ``best``; otherwise {}.
 
-    ``silos``: how those behind the values relate to those behind ``best``. Only values over the same ones are compared.
+    ``silos`` says how the silos that have measured ``values`` relate to those that have measured ``best``. A mean over
+    other silos never wins, and one over a wider set always does; see `umbel.rounds.comparison`.
     """
     keep = job.spec.model.keep
-    metric = next(
-        (declared for declared in job.spec.metrics if keep is not None and declared.name == keep.metric), None
-    )
+    if keep is None:
+        return {}
+    metric = next((declared for declared in job.spec.metrics if declared.name == keep.metric), None)
     if metric is None or metric.name not in values:
         return {}
     value = values[metric.name]

@@ -16,7 +16,8 @@ from umbel.algorithms.algorithm import AfterStep
 from umbel.core.task_batch import Bytes
 from umbel.tensors.layout import FLOATS
 
-# The limits of one client's path. They do not depend on the batch, so that a simulation equals a real silo.
+# A client's path is its trajectory: its weights after each local step. These limits are for one client, whatever the
+# size of the batch, so that a simulation equals a real silo.
 PATH_BYTES = 128 * 1024 * 1024
 PATH_STEPS = 512
 
@@ -44,8 +45,8 @@ class _StepWatcher:
         self._views = {t.name: views[t.name] for t in down.tensors if not t.buffer and t.dtype in FLOATS}
         self.weights = np.broadcast_to(vector_of(down, models), (count, query.size)).copy()
 
-    def _read(self, arrays: Mapping[str, Any]) -> Floats | None:
-        """Returns None unless all trained tensors are arrays that can be set too."""
+    def _flatten(self, arrays: Mapping[str, Any]) -> Floats | None:
+        """Returns the trained tensors as one vector; None unless all of them are writable NumPy arrays."""
         for name, view in self._views.items():
             array = arrays.get(name)
             if not (isinstance(array, np.ndarray) and array.flags.writeable and array.shape == view.shape):
@@ -60,54 +61,61 @@ class StepRecorder(_StepWatcher):
     def __init__(self, query: Query, models: Bytes, count: int) -> None:
         super().__init__(query, models, count)
         self._dtype = query.dtype
-        self._most = min(PATH_STEPS, PATH_BYTES // max(1, query.size * query.dtype.itemsize))
+        self._max_steps = min(PATH_STEPS, PATH_BYTES // max(1, query.size * query.dtype.itemsize))
         self._paths: list[list[Floats]] = [[] for _ in range(count)]
-        self._gaps: dict[int, str] = {}  # why a client's steps are not kept
+        self._notices: dict[int, str] = {}  # by a client's index: why its steps are not recorded
 
-    def __call__(self, place: int, arrays: Mapping[str, Any]) -> bool:
-        if place not in self._gaps:
-            path = self._paths[place]
+    def __call__(self, index: int, arrays: Mapping[str, Any]) -> bool:
+        if index not in self._notices:
+            path = self._paths[index]
             with np.errstate(all="ignore"):
-                weights = self._read(arrays)
-            if weights is None or len(path) == self._most:
-                self._gaps[place] = HIDDEN if weights is None else TOO_LONG.format(self._most)
+                weights = self._flatten(arrays)
+            if weights is None or len(path) == self._max_steps:
+                self._notices[index] = HIDDEN if weights is None else TOO_LONG.format(self._max_steps)
                 path.clear()
             else:
                 path.append(weights.astype(self._dtype))
         return False
 
-    def path(self, place: int, end: Floats) -> tuple[list[Floats], str]:
-        """Returns a client's path; or no steps, and why. ``end``: the trained weights. A tensor that has changed only
-        there was trained out of sight."""
-        path = self._paths[place]
-        start = self.weights[place]
+    def get_path(self, index: int, final_weights: Floats) -> list[Floats]:
+        """Returns a client's weights after each step; [] unless they show its whole training."""
+        path = self._paths[index]
+        start = self.weights[index]
         moved = np.zeros(len(start), bool)
         for weights in path:
             moved |= weights != start
-        seen = moved.any()
-        if seen:
-            firsts = np.cumsum([0, *(view.size for view in self._views.values() if view.size)])[:-1]
-            seen = (np.logical_or.reduceat(moved, firsts) >= np.logical_or.reduceat(end != start, firsts)).all()
-        return (path, "") if seen else ([], self._gaps.get(place, HIDDEN))
+        if not moved.any():
+            return []
+        # A tensor that has changed in the end, but in no recorded step, was trained as a copy. `reduceat` makes one
+        # flag for each tensor from the flags of its values.
+        tensor_starts = np.cumsum([0, *(view.size for view in self._views.values() if view.size)])[:-1]
+        moved_in_a_step = np.logical_or.reduceat(moved, tensor_starts)
+        moved_in_the_end = np.logical_or.reduceat(final_weights != start, tensor_starts)
+        return [] if (moved_in_the_end & ~moved_in_a_step).any() else path
+
+    def explain_missing_path(self, index: int) -> str:
+        return self._notices.get(index, HIDDEN)
 
 
-class Steering(_StepWatcher):
+class StepOverride(_StepWatcher):
     """A hook that lets the algorithm replace a client's weights after each step."""
 
     def __init__(self, query: Query, models: Bytes, count: int, after_step: AfterStep) -> None:
         super().__init__(query, models, count)
         self._after_step = after_step
 
-    def __call__(self, place: int, arrays: Mapping[str, Any]) -> bool:
+    def __call__(self, index: int, arrays: Mapping[str, Any]) -> bool:
         with np.errstate(all="ignore"):
-            weights = self._read(arrays)
+            weights = self._flatten(arrays)
             if weights is None:
                 return False
-            wanted = self._after_step(place, weights - self.weights[place])
-            if wanted is None:
+            step = weights - self.weights[index]
+            replacement = self._after_step(index, step)
+            if replacement is None:
                 return False
-            put_vector(self._down, self._flat, np.asarray(wanted))
-        self.weights[place] = vector_of(self._down, self._flat)
+            put_vector(self._down, self._flat, np.asarray(replacement))
+        # Reading them back includes the rounding to the model's dtype, which is no part of the next step.
+        self.weights[index] = vector_of(self._down, self._flat)
         for name, view in self._views.items():
             arrays[name][...] = view
         return True

@@ -25,7 +25,7 @@ import numpy as np
 from umbel.aggregation.query import put_vector, vector_of
 from umbel.core import example_dp, proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
-from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
+from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.sdk import reported_metrics
 from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update
@@ -39,7 +39,7 @@ TRAINING_LOSS = "training_loss"  # the scalar's name in the protocol
 METRIC = "metric"
 MODEL = "model"
 
-NOTHING = "the round closes before the first step was finished, so there is nothing to send"
+NO_STEP_IN_TIME = "the round closes before the first step was finished, so there is nothing to send"
 UNCHANGED = (
     "the model came back from training unchanged; train the one that the client's code gets, or return the trained copy"
 )
@@ -47,7 +47,7 @@ NO_STEP = (
     "the model came back from training unchanged, and no optimizer has made a step. A GradScaler skips steps until its "
     "scale has fallen: make it once, or lower its init_scale. Without one, check that `train` trains the model it gets"
 )
-STAYS = "stays in the silo: DP-SGD releases only metrics to which spec.metrics gives a min and a max"
+WITHHELD = "stays in the silo: DP-SGD releases only metrics to which spec.metrics gives a min and a max"
 NARROWED = (
     "came back from training in half precision, but the job's model is wider, so small updates are lost; train in the "
     "job's type, or convert the file of spec.model.initial to that of your model"
@@ -77,194 +77,210 @@ class UserTaskWorker(ABC):
         self.working = working
         self.follows = follows
         self._copy = WorkingCopy(job.model, job.local_parameters, working, working)
-        self._learns = False  # a training has changed the model
+        self._has_changed_model = False  # in any training so far
 
     @abstractmethod
     def client(self, silo: str) -> Client: ...
 
     @abstractmethod
     def context(self, silo: str, fields: dict[str, Any]) -> Context:
-        """``fields``: those that belong to the call."""
+        """Returns the ``ctx`` for one call: the silo's constant fields, together with ``fields``."""
 
     @abstractmethod
-    def progress(self, share: float) -> Progress: ...
+    def progress(self, share: float) -> Progress:
+        """Returns the step counter for one call. A virtual client has time for this ``share`` of its steps."""
 
     @abstractmethod
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
-        """Tells people something once for each ``about``."""
+        """Shows a notice to the user. ``about`` is the key by which repeated notices are suppressed."""
 
     @abstractmethod
-    def fault(self, method: str, error: BaseException) -> str:
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
         """Returns why one client has no result, or raises if the others cannot go on."""
 
     def fit(self, batch: TaskBatch) -> TrainedBatch:
         """Trains one model for each client."""
         models = self.working[np.newaxis] if self.in_place else self.job.model.rows(len(batch.silos))
         trained = TrainedBatch.before(batch, models)
-        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                self._fit(batch, place, seeds, trained)
+                self._fit_client(batch, index, seeds, trained)
             except (Exception, SystemExit) as error:
+                # If no time is left for the personal model, the update of the global one still counts.
                 if not (batch.personal and isinstance(error, Unfinished)):
-                    trained.failed[place] = self.fault("fit", error)
-                self.working[:] = row(batch.model, place)
+                    trained.failed[index] = self.handle_error("fit", error)
+                # The algorithm computes on all rows at once, so this one must not stay half trained.
+                self.working[:] = row(batch.model, index)
             if not self.in_place:
-                models[place] = self.working
+                models[index] = self.working
         return trained
 
-    def _fit(self, batch: TaskBatch, place: int, seeds: Seeds, into: TrainedBatch) -> None:
-        """Leaves the trained model in the working copy."""
-        silo = batch.silos[place]
-        share = batch.shares[place] if batch.shares else 1.0
+    def _fit_client(self, batch: TaskBatch, index: int, seeds: Seeds, trained: TrainedBatch) -> None:
+        """Trains one client. Leaves its model in the working copy, and its other results in ``trained``."""
+        silo = batch.silos[index]
+        share = batch.shares[index] if batch.shares else 1.0
         progress = self.progress(share)
         app = self.client(silo)
         if batch.personal and (share <= 0 or progress.stop_here()):
-            raise Unfinished(NOTHING)
-        terms = GradientTerms(self._views(batch.anchor, place), self._views(batch.correction, place), batch.plain_rate)
-        parameters, context = self.arguments(batch, place, progress, terms)
+            raise Unfinished(NO_STEP_IN_TIME)
+        terms = GradientTerms(self._views(batch.anchor, index), self._views(batch.correction, index), batch.plain_rate)
+        parameters, context = self.make_arguments(batch, index, progress, terms)
         if batch.after_step is not None:
-            terms.after_step = partial(batch.after_step, place)
+            # A torch adapter calls the first with its module's tensors, and `ctx.steps` calls the second.
+            terms.after_step = partial(batch.after_step, index)
             progress.after_step = partial(terms.after_step, parameters)
         seed_each(*seeds)
         try:
             update = app.fit(parameters, context)
         except Done:
-            self.pass_on(silo, progress)
+            self.forward_remarks(silo, progress)
             raise
         except Exception as error:
             if progress.stopped and progress.nothing_done:  # the code was not prepared for a loader without batches
-                raise Unfinished(NOTHING) from error
+                raise Unfinished(NO_STEP_IN_TIME) from error
             raise
         progress.close()
-        self.pass_on(silo, progress)
+        self.forward_remarks(silo, progress)
         if not self.follows:
-            self._take(update, context, batch, place, into)
-        elif self.job.algorithm and isinstance(update, Update):  # it has to decide as on the first rank
-            into.gradients[place] = update.gradients
+            self._store_update(update, context, batch, index, trained)
+        elif self.job.algorithm and isinstance(update, Update):
+            # Only rank 0 sends its update. But the algorithm runs on every rank, and has to take the same branches.
+            trained.gradients[index] = update.gradients
             with contextlib.suppress(ReturnError):
-                self._copy.take(update, silo_state.private(batch.state(place)))
-        into.done[place] = progress.done
-        into.planned[place] = progress.planned
-        if terms.correction and not into.gradients[place]:
-            into.uncorrected[place] = terms.uncorrected
+                self._copy.take(update, silo_state.private(batch.state(index)))
+        trained.done[index] = progress.done
+        trained.planned[index] = progress.planned
+        if terms.correction and not trained.gradients[index]:
+            trained.uncorrected[index] = terms.uncorrected
         if progress.partial and not progress.planned:
-            into.cut_short.add(place)
+            trained.cut_short.add(index)
         if progress.resumed:
-            into.resumed.add(place)
+            trained.resumed.add(index)
         if progress.closing:
-            into.closing.add(place)
+            trained.closing.add(index)
         if progress.columns:
-            into.columns[place] = progress.columns
+            trained.columns[index] = progress.columns
 
-    def pass_on(self, silo: str, progress: Progress) -> None:
+    def forward_remarks(self, silo: str, progress: Progress) -> None:
+        """Shows the notices that an adapter or a script has collected during a call."""
         for about, text in progress.remarks:
             self.remark(silo, MODEL, text, about)
 
-    def _take(self, update: Update, context: Context, batch: TaskBatch, place: int, into: TrainedBatch) -> None:
+    def _store_update(
+        self, update: Update, context: Context, batch: TaskBatch, index: int, trained: TrainedBatch
+    ) -> None:
+        """Checks what `fit` has returned, and splits it into shared weights, metrics and the client's next state."""
         if not isinstance(update, Update):
             raise ReturnError(f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)")
-        silo = batch.silos[place]
-        state = batch.state(place)
+        silo = batch.silos[index]
+        state = batch.state(index)
+        # An adapter sets the multiplier when it trains by DP-SGD. Without one, this update has no noise.
         if context._dp_sgd is not None and context._dp_sgd.noise_multiplier is None:
             raise Unsuitable(example_dp.NOT_ENSURED)
-        metrics = {} if self.job.noise else self.measured(silo, "fit", update.metrics)
-        private = silo_state.private(state) if state else state
-        kept = self._copy.take(update, private)
+        # The privacy budget does not cover training metrics.
+        metrics = {} if self.job.noise else self.check_metrics(silo, "fit", update.metrics)
+        old_private = silo_state.private(state) if state else state
+        new_private = self._copy.take(update, old_private)
         if self._copy.narrowed:
             self.remark(silo, MODEL, f"{self._copy.narrowed!r} {NARROWED}", NARROWED)
         if context._progress.nothing_done:
-            raise Unfinished(NOTHING)
+            raise Unfinished(NO_STEP_IN_TIME)
+
+        # The algorithm's terms can be added to a single gradient afterwards, but not to the steps of a training.
         if update.gradients:
-            if not private.keys().isdisjoint(update.parameters):
+            if not old_private.keys().isdisjoint(update.parameters):
                 self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)
             if context._terms.needed and not context._terms.used:
-                self._add_terms(batch, place)
+                self._add_gradient_terms(batch, index)
         else:
             self.require_used(context._terms, "fit")
             if proximal_notice.is_ignored(context.strategy_parameters):
                 self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
-        if not self._learns:  # one that has learned everything may come back unchanged
-            self._learns = update.gradients or not self._copy.is_unchanged() or _differ(kept, private)
-            if not self._learns:
-                self.remark(silo, MODEL, NO_STEP if context._progress.optimizers_idle else UNCHANGED, UNCHANGED)
-        if state or context.state:
-            into.states[place] = silo_state.with_part(
-                {**state, **kept}, USER, kept_arrays(context.state, copy=self._reuses_state(batch))
-            )
-        into.scalars[place] = metrics
-        into.gradients[place] = update.gradients
 
-    def _add_terms(self, batch: TaskBatch, place: int) -> None:
-        """Adds the algorithm's terms to a gradient at the starting point."""
-        down = self.job.model
-        gradient = vector_of(down, self.working)
+        # A model that has converged may come back unchanged. So that is suspicious only until the first change.
+        if not self._has_changed_model:
+            self._has_changed_model = (
+                update.gradients or not self._copy.is_unchanged() or _differ(new_private, old_private)
+            )
+            if not self._has_changed_model:
+                self.remark(silo, MODEL, NO_STEP if context._progress.optimizers_idle else UNCHANGED, UNCHANGED)
+
+        if state or context.state:
+            user_state = kept_arrays(context.state, copy=self._reuses_state(batch))
+            trained.states[index] = silo_state.with_part({**state, **new_private}, USER, user_state)
+        trained.scalars[index] = metrics
+        trained.gradients[index] = update.gradients
+
+    def _add_gradient_terms(self, batch: TaskBatch, index: int) -> None:
+        """Turns the gradient g in the working copy into g + correction + mu × (received weights − anchor)."""
+        layout = self.job.model
+        gradient = vector_of(layout, self.working)
         if batch.correction is not None:
-            gradient += vector_of(down, row(batch.correction, place))
+            gradient += vector_of(layout, row(batch.correction, index))
         if batch.anchor is not None:
-            distance = vector_of(down, row(batch.model, place)) - vector_of(down, row(batch.anchor, place))
+            distance = vector_of(layout, row(batch.model, index)) - vector_of(layout, row(batch.anchor, index))
             gradient += batch.parameters["mu"] * distance
-        put_vector(down, self.working, gradient)
+        put_vector(layout, self.working, gradient)
 
     def require_used(self, terms: GradientTerms, method: str) -> None:
         if terms.needed and not terms.used:
             remedy = "create umbel.Proximal there, and add its `gradient` to yours"
             raise Unsuitable(f"`{method}` ignores what {self.job.algorithm} adds to the gradients; {remedy}")
 
-    def training_losses(self, batch: TaskBatch) -> list[float | str]:
+    def compute_training_losses(self, batch: TaskBatch) -> list[float | FailedCall]:
         """Returns each client's loss on its training data, or why it has none."""
-        found: list[float | str] = []
-        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        results: list[float | FailedCall] = []
+        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                app = self.client(batch.silos[place])
+                app = self.client(batch.silos[index])
                 seed_each(*seeds)
-                loss = app.training_loss(*self.arguments(batch, place, Progress()))
+                loss = app.training_loss(*self.make_arguments(batch, index, Progress()))
                 number = reported_metrics.valid_metrics({TRAINING_LOSS: loss}, {})[0].get(TRAINING_LOSS, math.nan)
                 if not (math.isfinite(number) or self.follows):
                     raise ReturnError(f"`training_loss` returned {loss!r}; the strategy needs a finite number")
-                found.append(number)
+                results.append(number)
             except (Exception, SystemExit) as error:
-                found.append(self.fault("training_loss", error))
-        return found
+                results.append(self.handle_error("training_loss", error))
+        return results
 
-    def evaluate(self, batch: TaskBatch) -> list[Measurement | str]:
+    def evaluate(self, batch: TaskBatch) -> list[Measurement | FailedCall]:
         """Returns the metrics of each client, or why it has none."""
-        found: list[Measurement | str] = []
-        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        results: list[Measurement | FailedCall] = []
+        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                found.append(self._evaluate(batch, place, seeds))
+                results.append(self._evaluate_client(batch, index, seeds))
             except (Exception, SystemExit) as error:
-                found.append(self.fault("evaluate", error))
-        return found
+                results.append(self.handle_error("evaluate", error))
+        return results
 
-    def _evaluate(self, batch: TaskBatch, place: int, seeds: Seeds) -> Measurement:
-        app = self.client(batch.silos[place])
+    def _evaluate_client(self, batch: TaskBatch, index: int, seeds: Seeds) -> Measurement:
+        silo = batch.silos[index]
+        app = self.client(silo)
         seed_each(*seeds)
         progress = self.progress(1.0)
-        found = app.evaluate(*self.arguments(batch, place, progress))
-        if self.follows:
+        evaluation = app.evaluate(*self.make_arguments(batch, index, progress))
+        if self.follows:  # only the result of rank 0 is sent
             return Measurement(1, {})
-        if not isinstance(found, Evaluation):
-            name = type(found).__name__
+        if not isinstance(evaluation, Evaluation):
+            name = type(evaluation).__name__
             raise ReturnError(f"`evaluate` returned {name}; return umbel.Evaluation(num_examples, metrics)")
-        examples = reported_metrics.as_count(found.num_examples) or 0
+        examples = reported_metrics.as_count(evaluation.num_examples) or 0
         if examples < 1:
-            raise ReturnError(f"`evaluate` counted {found.num_examples!r} examples; 1 or more make an evaluation")
-        metrics = self.measured(batch.silos[place], "evaluate", found.metrics)
+            raise ReturnError(f"`evaluate` counted {evaluation.num_examples!r} examples; 1 or more make an evaluation")
+        metrics = self.check_metrics(silo, "evaluate", evaluation.metrics)
         if self.job.noise is not None and not batch.central:
-            measured = metrics
-            metrics = example_dp.noised(
-                self.job.noise, self.job.ranges, examples, metrics, batch.round, batch.silos[place]
-            )
-            for name in example_dp.withheld(measured, metrics):
-                self.remark(batch.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
+            exact_metrics = metrics
+            metrics = example_dp.noised(self.job.noise, self.job.ranges, examples, exact_metrics, batch.round, silo)
+            for name in example_dp.list_withheld(exact_metrics, metrics):
+                self.remark(silo, METRIC, f"`evaluate`: {name} {WITHHELD}", f"{name} {WITHHELD}")
         return Measurement(examples, metrics, columns=progress.columns)
 
-    def arguments(
-        self, batch: TaskBatch, place: int, progress: Progress, terms: GradientTerms | None = None
+    def make_arguments(
+        self, batch: TaskBatch, index: int, progress: Progress, terms: GradientTerms | None = None
     ) -> tuple[dict[str, Any], Context]:
-        """Returns a new working copy with the private parameters, and the context."""
-        state = batch.state(place)
-        self._copy.model = row(batch.model, place)
+        """Returns ``parameters`` and ``ctx`` for a call of the user's code. This resets the working copy."""
+        state = batch.state(index)
+        self._copy.model = row(batch.model, index)
         fields: dict[str, Any] = {
             "round": batch.round,
             "strategy_parameters": proximal_notice.for_client(batch.parameters),
@@ -276,28 +292,29 @@ class UserTaskWorker(ABC):
             "_published": self.published,
         }
         if self.job.weight or self.job.weights or self.job.single_updates:
-            fields["_weight"] = self.job.weights.get(batch.silos[place], self.job.weight)
+            fields["_weight"] = self.job.weights.get(batch.silos[index], self.job.weight)
             fields["_single_updates"] = self.job.single_updates
         if self.job.noise is not None and not batch.central:
             fields["_dp_sgd"] = example_dp.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
-        return parameters, self.context(batch.silos[place], fields)
+        return parameters, self.context(batch.silos[index], fields)
 
     def _reuses_state(self, batch: TaskBatch) -> bool:
         """Whether another call will see the same arrays. A real silo reads them for each task, and then stores them."""
         return not self.in_place or bool(self.job.algorithm) or batch.training_loss
 
-    def measured(self, silo: str, method: str, returned: object) -> dict[str, float]:
-        found, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method)
-        if method == "evaluate" and not (found or remarks):
+    def check_metrics(self, silo: str, method: str, returned: object) -> dict[str, float]:
+        """Returns the valid ones among the metrics that ``method`` has returned, and shows notices about the others."""
+        metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method)
+        if method == "evaluate" and not (metrics or remarks):
             remarks = [reported_metrics.NOTHING]
         for about, text in remarks:
             self.remark(silo, METRIC, f"`{method}`: {text}", f"{method} {about}")
-        return found
+        return metrics
 
-    def _views(self, rows: Bytes | None, place: int) -> Mapping[str, Any] | None:
-        return None if rows is None else self.job.model.views(row(rows, place))
+    def _views(self, rows: Bytes | None, index: int) -> Mapping[str, Any] | None:
+        return None if rows is None else self.job.model.views(row(rows, index))
 
 
-def _differ(kept: State, before: State) -> bool:
-    return any(not np.array_equal(kept[name], array) for name, array in before.items())
+def _differ(after: State, before: State) -> bool:
+    return any(not np.array_equal(after[name], array) for name, array in before.items())

@@ -1,4 +1,12 @@
-"""Runs an algorithm's client-side logic for one task."""
+"""Runs an algorithm's client-side logic for one task.
+
+The participant calls `AlgorithmSilo.train`, which calls `Algorithm.train`. That calls back: `get` and `keep` for its
+state, and `fit` or `fit_personal` for the user's training. SCAFFOLD, for example, gets its control variate, fits with
+a correction, and keeps the new variate.
+
+The algorithm sees the trained weights as float64 vectors, with one row for each client. This module converts between
+those and the model's bytes.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +21,17 @@ from numpy.typing import NDArray
 from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
 from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
 from umbel.core import topk_error_feedback
-from umbel.core.between_steps import Steering, StepRecorder
+from umbel.core.between_steps import StepOverride, StepRecorder
 from umbel.core.caller import MODEL, UserTaskWorker
 from umbel.core.silo_state import ADAPTER, ALGORITHM, PERSONAL, PERSONAL_ADAPTER, State, part, with_part
-from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch, copies
+from umbel.core.task_batch import Bytes, FailedCall, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Unsuitable
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import FLOATS
 
 
-class SiloHalf:
+class AlgorithmSilo:
     """The `Silo` that an algorithm's client-side logic sees during one task."""
 
     def __init__(self, algorithm: Algorithm, caller: UserTaskWorker, difference: Difference, batch: TaskBatch) -> None:
@@ -37,15 +45,16 @@ class SiloHalf:
         self._batch = replace(batch, model=self._query.model_in(batch.model))
         self._count = len(batch.silos)
         self._untrained = [t.name for t in self._down.tensors if t.buffer or t.dtype not in FLOATS]
-        self._errors = np.geterr()  # the user's code may have set that NumPy raises, but only for itself
-        self._kept: dict[str, Any] = {}  # new parts of the state, each with one row for each client
-        self._personal_adapters: dict[int, State] = {}  # by the client's place
-        self._fits = 0
-        self._failed: dict[int, str] = {}
+        self._user_errstate = np.geterr()  # if the user has made NumPy raise, that applies only to the user's code
+        self._new_state: dict[str, Any] = {}  # new parts of the state, each with one row for each client
+        self._personal_adapters: dict[int, State] = {}  # by the client's index
+        self._fits_done = 0
+        self._failed: dict[int, FailedCall] = {}
         self._replies: Bytes | None = None
         self._trained: TrainedBatch | None = None
 
     def train(self, replies: Bytes) -> TrainedBatch:
+        """Runs the algorithm's `train`, and writes each client's update and further vectors into ``replies``."""
         self._replies = replies
         name = self._job.algorithm
         replies[:, : self._query.reply.nbytes - self._query.up.nbytes] = 0  # the padding is sent too
@@ -59,26 +68,32 @@ class SiloHalf:
             raise Unsuitable(f"{name}: `train` has to call `silo.fit` once")
         for key in self._algorithm.scalar_replies:
             self._add_scalar(self._trained, key, returned[key])
-        kept = self._kept.items()
-        states = [
-            {**state, **{key: rows[n, ...] for key, rows in kept}} for n, state in enumerate(self._trained.states)
-        ]
-        for place, arrays in self._personal_adapters.items():
-            states[place] = dict(with_part(states[place], PERSONAL_ADAPTER, arrays))
-        return replace(self._trained, models=replies[:0], replies=replies, states=[*states], failed=self._failed)
+        states = self._build_next_states(self._trained)
+        return replace(self._trained, models=replies[:0], replies=replies, states=states, failed=self._failed)
+
+    def _build_next_states(self, trained: TrainedBatch) -> list[State]:
+        """Returns each client's state after `fit`, together with its row of whatever the algorithm keeps."""
+        states: list[State] = []
+        for index, state in enumerate(trained.states):
+            algorithm_state = {key: rows[index, ...] for key, rows in self._new_state.items()}
+            states.append({**state, **algorithm_state})
+        for index, arrays in self._personal_adapters.items():
+            states[index] = with_part(states[index], PERSONAL_ADAPTER, arrays)
+        return states
 
     def _add_scalar(self, trained: TrainedBatch, name: str, value: Floats) -> None:
         numbers = np.ravel(np.asarray(value, np.float64))
         if len(numbers) not in (1, self._count):
             fault = f"`train` returned {name!r} with shape {np.shape(value)}"
             raise Unsuitable(f"{self._job.algorithm}: {fault}; return one number for each client")
-        for place, number in enumerate(np.broadcast_to(numbers, self._count).tolist()):
-            trained.scalars[place] = {**trained.scalars[place], SCALAR + name: number}
+        for index, number in enumerate(np.broadcast_to(numbers, self._count).tolist()):
+            trained.scalars[index] = {**trained.scalars[index], SCALAR + name: number}
 
-    def own_models(self) -> Bytes:
+    def get_personal_models(self) -> Bytes:
+        """Returns each client's personal model, or the global model if the algorithm has none."""
         with np.errstate(all="ignore"):
             weights = self._algorithm.personal(self)
-            return self._batch.model if weights is None else self._personal_models(weights)
+            return self._batch.model if weights is None else self._build_personal_models(weights)
 
     # ---- for the algorithm
 
@@ -100,19 +115,22 @@ class SiloHalf:
 
     def get(self, name: str, default: Floats | float | None = None) -> Floats:
         key = ALGORITHM + name
-        if key in self._kept:
-            return np.array(self._kept[key], np.float64)
-        kept = {place: state[key] for place, state in enumerate(self._batch.states) if key in state}
-        first = np.zeros(self._query.size) if default is None else np.atleast_1d(default)
-        found = np.empty((self._count, len(next(iter(kept.values()))) if kept else first.shape[-1]))
-        found[:] = first
-        for place, values in kept.items():
-            found[place] = values
-        return found
+        if key in self._new_state:
+            return np.array(self._new_state[key], np.float64)
+        # Clients that take part for the first time have stored nothing, and get the default.
+        stored = {index: state[key] for index, state in enumerate(self._batch.states) if key in state}
+        initial = np.zeros(self._query.size) if default is None else np.atleast_1d(default)
+        width = len(next(iter(stored.values()))) if stored else initial.shape[-1]
+        rows = np.empty((self._count, width))
+        rows[:] = initial
+        for index, values in stored.items():
+            rows[index] = values
+        return rows
 
     def keep(self, name: str, value: Floats) -> None:
         rows = np.atleast_2d(value)
-        self._kept[ALGORITHM + name] = np.broadcast_to(rows, (self._count, rows.shape[1])).astype(self._query.dtype)
+        rows = np.broadcast_to(rows, (self._count, rows.shape[1]))
+        self._new_state[ALGORITHM + name] = rows.astype(self._query.dtype)
 
     def fit(self, *, correction: Floats | None = None, mu: float | None = None, record: bool = False) -> Fit:
         if self._trained is not None or self._replies is None:
@@ -128,88 +146,100 @@ class SiloHalf:
         if mu is not None:
             batch = replace(batch, parameters={**batch.parameters, "mu": mu}, anchor=batch.model if mu else None)
         recorder = StepRecorder(self._query, batch.model, self._count) if record else None
-        trained = self._call(replace(batch, after_step=recorder))
+        trained = self._call_user_fit(replace(batch, after_step=recorder))
         self._trained = trained
+        # The updates, trained weights − starting point, are written straight into the replies.
         updates = self._query.update_in(self._replies)
         self._difference.rows(
             trained.models, batch.model, trained.gradients, updates, buffer_values=batch.buffer_values
         )
-        fit = self._outcome(trained, vector_of(self._query.up, updates))
-        uncounted = set(np.flatnonzero(fit.steps == 0).tolist()) - self._failed.keys()
-        if self._algorithm.needs_steps and uncounted and not self._caller.follows:
+        fit = self._make_fit(trained, vector_of(self._query.up, updates))
+        without_steps = set(np.flatnonzero(fit.steps == 0).tolist()) - self._failed.keys()
+        if self._algorithm.needs_steps and without_steps and not self._caller.follows:
             remedy = "count them with `ctx.steps`"
             raise Unsuitable(f"{self._job.algorithm} needs the number of steps of each training; {remedy}")
+        # This comes last, because the algorithm has to see the dense change in ``fit``.
         if sparse:
-            topk_error_feedback.carry(self._job, updates, trained)
-        return fit if recorder is None else replace(fit, paths=self._paths(recorder, trained, fit))
+            topk_error_feedback.sparsify(self._job, updates, trained)
+        return fit if recorder is None else replace(fit, paths=self._collect_paths(recorder, trained, fit))
 
-    def _paths(self, recorder: StepRecorder, trained: TrainedBatch, fit: Fit) -> list[list[Floats]]:
+    def _collect_paths(self, recorder: StepRecorder, trained: TrainedBatch, fit: Fit) -> list[list[Floats]]:
         paths = []
         follows = self._caller.follows
-        for place, silo in enumerate(self._batch.silos):
-            path, gap = recorder.path(place, vector_of(self._down, trained.models[place]))
-            if gap and not follows and fit.steps[place, 0] > 1 and fit.change[place].any():
-                self._caller.remark(silo, MODEL, f"{self._job.algorithm} {gap}", gap)
+        for index, silo in enumerate(self._batch.silos):
+            path = recorder.get_path(index, vector_of(self._down, trained.models[index]))
+            # After a single step, or without any change, the final weights say all that a path would.
+            if not path and not follows and fit.steps[index, 0] > 1 and fit.change[index].any():
+                notice = recorder.explain_missing_path(index)
+                self._caller.remark(silo, MODEL, f"{self._job.algorithm} {notice}", notice)
             paths.append(path)
         return paths
 
     def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
-        starts = self._personal_models(start)
+        starts = self._build_personal_models(start)
         batch = self._batch
         parameters = {**batch.parameters, "mu": mu}
         anchor = batch.model if mu else None
-        steering = Steering(self._query, starts, self._count, after_step) if after_step else None
-        batch = replace(batch, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
+        override = StepOverride(self._query, starts, self._count, after_step) if after_step else None
+        batch = replace(batch, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=override)
         # The personal model has an optimizer and a schedule of its own, although the script has one object for both.
         states = [with_part(state, ADAPTER, part(state, PERSONAL_ADAPTER)) for state in batch.states]
-        trained = self._call(replace(batch, states=states))
-        self._personal_adapters = {place: part(state, ADAPTER) for place, state in enumerate(trained.states)}
+        trained = self._call_user_fit(replace(batch, states=states))
+        self._personal_adapters = {index: part(state, ADAPTER) for index, state in enumerate(trained.states)}
         tensors = tensors_of(self._down, trained.models)
-        self._kept |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
+        self._new_state |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
         ends = vector_of(self._down, trained.models)
         gradients = np.array(trained.gradients)[:, np.newaxis]
-        begun = steering.weights if steering else vector_of(self._down, starts)
-        return self._outcome(trained, np.where(gradients, -ends, ends - begun))
+        # If the algorithm has replaced the weights after a step, it has accounted for the change up to there.
+        last_set = override.weights if override else vector_of(self._down, starts)
+        return self._make_fit(trained, np.where(gradients, -ends, ends - last_set))
 
-    def _call(self, batch: TaskBatch) -> TrainedBatch:
-        """The trainings of a virtual client take equally long, and come one after the other."""
+    def _call_user_fit(self, batch: TaskBatch) -> TrainedBatch:
+        """Runs one of the algorithm's trainings.
+
+        Those of a virtual client take equally long, and come one after the other. With two trainings and time for
+        0.75 of its work, it does all of the first, and 0.75 × 2 − 1 = half of the second.
+        """
         algorithm = self._algorithm
         shares = [
-            share if share >= 1 else min(1.0, max(0.0, share * algorithm.trainings - self._fits))
+            share if share >= 1 else min(1.0, max(0.0, share * algorithm.trainings - self._fits_done))
             for share in batch.shares
         ]
-        self._fits += 1
+        self._fits_done += 1
         rate = algorithm.parameters[algorithm.plain_rate] if algorithm.plain_rate else None
-        with np.errstate(**self._errors):
+        with np.errstate(**self._user_errstate):
             trained = self._caller.fit(replace(batch, shares=shares, plain_rate=rate))
         self._failed = trained.failed | self._failed
         return trained
 
-    def _outcome(self, trained: TrainedBatch, change: Floats) -> Fit:
+    def _make_fit(self, trained: TrainedBatch, change: Floats) -> Fit:
         gradients = np.array(trained.gradients)
         steps = np.array(trained.done, np.float64)
+        # A client that has returned a gradient counts as having made one step of SGD.
         change[gradients] *= self._algorithm.rate
         steps[gradients] = 1
-        untrained = self._left_alone(trained, change)
+        untrained = self._find_untrained(trained, change)
         return Fit(change, steps[:, np.newaxis], gradients[:, np.newaxis], untrained=untrained)
 
-    def _left_alone(self, trained: TrainedBatch, change: Floats) -> NDArray[np.bool_] | bool:
+    def _find_untrained(self, trained: TrainedBatch, change: Floats) -> NDArray[np.bool_] | bool:
         """Returns `Fit.untrained`. No change alone is not enough: at the optimum a trained tensor has none either."""
-        places = self.tensors
-        found = [(n, places[name]) for n, names in trained.uncorrected.items() for name in names & places.keys()]
-        if not found:
+        slices = self.tensors
+        uncorrected = []
+        for index, names in trained.uncorrected.items():
+            uncorrected += [(index, slices[name]) for name in names & slices.keys()]
+        if not uncorrected:
             return False
         untrained = np.zeros(change.shape, np.bool_)
-        for place, where in found:
-            untrained[place, where] = not change[place, where].any()
+        for index, tensor in uncorrected:
+            untrained[index, tensor] = not change[index, tensor].any()
         return untrained
 
-    def _personal_models(self, weights: Floats) -> Bytes:
-        """A personal model has buffers of its own, once it has been trained."""
+    def _build_personal_models(self, weights: Floats) -> Bytes:
+        """Returns whole models with these weights. Their buffers are the global model's until they are trained."""
         models = copies(self._batch.model, self._count, self._down)
         put_vector(self._down, models, np.asarray(weights))
         tensors = tensors_of(self._down, models)
         for name in self._untrained:
-            for place, state in enumerate(self._batch.states):
-                tensors[name][place] = state.get(PERSONAL + name, tensors[name][place])
+            for index, state in enumerate(self._batch.states):
+                tensors[name][index] = state.get(PERSONAL + name, tensors[name][index])
         return models

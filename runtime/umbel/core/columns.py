@@ -34,56 +34,73 @@ class Columns:
     def __init__(self, job: FederatedJob, saved: Mapping[str, Any]) -> None:
         spec = job.spec
         self.wanted = spec.data is None or not spec.data.features
-        self._least = spec.privacy.min_cohort
+        self._min_cohort = spec.privacy.min_cohort
         self._in_pool = spec.pool is not None
         self._key = RANKS if spec.privacy.secure_aggregation or spec.privacy.differential_privacy else COLUMNS
         self._saved = {key: list(saved[key]) for key in (INITIAL, COLUMNS, RANKS) if key in saved}
-        self._leading: tuple[str, ...] = ()  # in a pool: the names of the majority, if there is one (Boyer and Moore)
-        self._lead = 0
-        self._begin()
+        self._majority: tuple[str, ...] = ()  # in a pool: the names of the majority, if there is one
+        self._majority_lead = 0
+        self._reset()
 
-    def _begin(self) -> None:
-        self._first = tuple(self._saved.get(self._key, ()))
-        self._positions = {name: at for names in self._saved.values() for at, name in enumerate(self._sent(names))}
+    def _reset(self) -> None:
+        """Forgets all names but the saved ones."""
+        self._reference = tuple(self._saved.get(self._key, ()))  # the agreed names, or else the first that arrive
+        self._positions: dict[str, int] = {}
+        for names in self._saved.values():
+            self._positions |= _index_by_name(self._as_sent(names))
         self._silos: set[str] = set()
 
-    def _sent(self, names: Sequence[str]) -> Sequence[str]:
+    def _as_sent(self, names: Sequence[str]) -> Sequence[str]:
         return ranks(names) if self._key == RANKS else names
 
     def take(self, silo: str, names: Sequence[str]) -> bool:
-        """Returns False if a name has had another position."""
+        """Records a silo's names. Returns False if one of them has had another position.
+
+        After (age, weight), the names (weight, age) are a conflict. (Age, weight) are none, since no name has moved.
+        But then the silos do not agree, and the model is stored without names.
+        """
         if self.wanted and self._key == COLUMNS and has_other_order(self._saved, names):
             return False
-        names = self._sent(names)  # a simulated silo gives the names themselves
-        positions = {name: at for at, name in enumerate(names)}
-        if not self.wanted or len(positions) < len(names):
+        names = tuple(self._as_sent(names))  # a simulated silo gives the names themselves
+        positions = _index_by_name(names)
+        has_duplicates = len(positions) < len(names)
+        if not self.wanted or has_duplicates:
             return True
         if self._in_pool:
-            self._leading = self._leading if self._lead else tuple(names)
-            self._lead += 1 if tuple(names) == self._leading else -1
-        if any(self._positions.get(name, at) != at for name, at in positions.items()):
+            self._count_vote(names)
+        if any(self._positions.get(name, index) != index for name, index in positions.items()):
             return False
-        if self._in_pool and (self._key in self._saved or (self._first and tuple(names) != self._first)):
+        if self._in_pool and (self._key in self._saved or (self._reference and names != self._reference)):
             return True  # devices are too many to remember, and none may erase what the others have agreed on
         if silo not in self._silos:  # so a silo cannot fill the memory with new names in each round
             self._silos.add(silo)
             self._positions |= positions
-        self._first = self._first or tuple(names)
-        if tuple(names) != self._first:
-            self._saved[self._key] = []
-        elif len(self._silos) >= self._least:
+        self._reference = self._reference or names
+        if names != self._reference:
+            self._saved[self._key] = []  # for good: `setdefault` never replaces it
+        elif len(self._silos) >= self._min_cohort:
             self._saved.setdefault(self._key, list(names))
         return True
+
+    def _count_vote(self, names: tuple[str, ...]) -> None:
+        """Does one step of the Boyer-Moore majority vote, which needs memory for only one candidate."""
+        if self._majority_lead == 0:
+            self._majority = names
+        self._majority_lead += 1 if names == self._majority else -1
 
     def follow_majority(self) -> None:
         """For a pool whose first round was abandoned: the fastest device may have had an odd order."""
         if self._in_pool and not self._saved:
-            self._begin()
-            self._first = self._leading
-            self._positions = {name: at for at, name in enumerate(self._leading)}
+            self._reset()
+            self._reference = self._majority
+            self._positions = _index_by_name(self._majority)
 
     def state(self) -> dict[str, list[str]]:
         return dict(self._saved)
+
+
+def _index_by_name(names: Sequence[str]) -> dict[str, int]:
+    return {name: index for index, name in enumerate(names)}
 
 
 def has_other_order(state: Mapping[str, Any], names: Sequence[str]) -> bool:

@@ -39,7 +39,7 @@ from umbel.rounds.members.membership import Membership
 T = TypeVar("T")
 Snapshot = dict[str, Any]  # the round engine's state
 
-MOST_RECEIPTS = 65_536  # devices of a pool may never come back for theirs; the oldest go first
+MAX_RECEIPTS = 65_536  # devices of a pool may never come back for theirs; the oldest go first
 
 
 class Receipts:
@@ -54,10 +54,10 @@ class Receipts:
         self._owned: dict[str, int] = {}
 
     def claim(self, silo: str, receipt: int) -> None:
-        """Notes a silo's word on its last update, which may be one that is being committed."""
+        """Records the receipt that a silo names for its last update, whose commit may still be under way."""
         if receipt and (receipt in self._rounds or silo not in self._owned):
             self._owned[silo] = receipt
-        if len(self._owned) > 2 * MOST_RECEIPTS:
+        if len(self._owned) > 2 * MAX_RECEIPTS:
             del self._owned[next(iter(self._owned))]
 
     def of(self, silo: str) -> tuple[int, int]:
@@ -65,14 +65,16 @@ class Receipts:
         receipt = self._owned.get(silo, 0)
         return (receipt, self._rounds[receipt]) if receipt in self._rounds else (0, 0)
 
-    def after(self, round: int, accepted: Mapping[str, int]) -> list[tuple[int, int]]:
+    def preview_commit(self, round: int, accepted: Mapping[str, int]) -> list[tuple[int, int]]:
         """Returns what `to_json` will return after `commit`. A silo's new receipt replaces its older one."""
         replaced = {self._owned.get(silo) for silo in accepted}
-        kept = [pair for pair in self._rounds.items() if pair[0] not in replaced]
-        return [*kept, *((receipt, round) for receipt in sorted(accepted.values()))][-MOST_RECEIPTS:]
+        remaining = [pair for pair in self._rounds.items() if pair[0] not in replaced]
+        # Sorting removes the order of arrival, which could tell whose receipt is whose.
+        added = [(receipt, round) for receipt in sorted(accepted.values())]
+        return (remaining + added)[-MAX_RECEIPTS:]
 
     def commit(self, round: int, accepted: Mapping[str, int]) -> None:
-        self._rounds = dict(self.after(round, accepted))
+        self._rounds = dict(self.preview_commit(round, accepted))
         for silo, receipt in accepted.items():
             self.claim(silo, receipt)
 
@@ -122,7 +124,7 @@ class Coordinator:
         self._declared_weights: Mapping[str, int] = {}  # of the silos whose sites have chosen one
         self._site_weights: Mapping[str, int] = {}  # those that count in the open attempt
         self._unsummed: list[Accepted] = []
-        self._receipts: dict[str, int] = {}  # of the open attempt
+        self._pending_receipts: dict[str, int] = {}  # of the open attempt
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
         self.failure_frames: list[str] = []  # the traceback of that, without any value
 
@@ -139,7 +141,7 @@ class Coordinator:
 
     @property
     def weights_feature(self) -> str | None:
-        """The feature that says what becomes of a site's weight, or None if this job cannot take one.
+        """The protocol's feature that says what becomes of a site's weight, or None if this job cannot take one.
 
         Under masks, the silos have to approve each other's weights. The devices of a pool have no site.
         """
@@ -155,7 +157,7 @@ class Coordinator:
         """Takes the weight of a silo that is about to join, or 0. It counts from the next attempt on."""
         if self.weights_feature == SITE_WEIGHTS:
             declared = {**self._declared_weights, silo: weight}
-            self._declared_weights = {name: own for name, own in declared.items() if own}
+            self._declared_weights = {name: value for name, value in declared.items() if value}
 
     def handle(self, event: ev.Event) -> None:
         for action in self.engine.handle(event, self._host.clock()):
@@ -175,18 +177,16 @@ class Coordinator:
         # The strategy is asked first, since every update that the engine accepts must enter the sum.
         admitted = self._admit(event)
         if admitted is None:
-            known = self.engine.check_upload(event.silo, event.epoch, event.round, event.attempt)
+            earlier_verdict = self.engine.check_upload(event.silo, event.epoch, event.round, event.attempt)
             self.handle(self._failure or ev.UpdateSpoiled(event.silo, event.round, event.attempt, "STRATEGY_REFUSED"))
-            return do.Reject(event.silo, *(known or ("REJECTED", "STRATEGY_REFUSED")))
+            return do.Reject(event.silo, *(earlier_verdict or ("REJECTED", "STRATEGY_REFUSED")))
         refusal = None
         for action in self.engine.handle(event, now):
             if isinstance(action, do.Fold):
                 self._unsummed.append((arrival, admitted))
-                self.recorder.update_counts(
-                    arrival, admitted.examples, now, site_weight=event.silo in self._site_weights
-                )
+                self.recorder.add_update(arrival, admitted.examples, now, site_weight=event.silo in self._site_weights)
                 if receipt:
-                    self._receipts[event.silo] = receipt
+                    self._pending_receipts[event.silo] = receipt
                 self._host.act(action)
             elif isinstance(action, do.Reject):
                 refusal = action
@@ -203,6 +203,7 @@ class Coordinator:
         return conflicts and in_pool
 
     def _admit(self, event: ev.UpdateArrived) -> AdmittedUpdate | None:
+        """Asks the strategy for the update's weight in the sum. Returns None if it refuses the update, or raises."""
         examples = self._cohort.get(event.silo, 1)
         weight = self._weights.get(event.silo, 1)
         facts = UpdateFacts(weight, event.steps_done, event.steps_planned, event.norm, event.scalars)
@@ -219,13 +220,13 @@ class Coordinator:
         if self._unsummed:
             accepted = self._unsummed
             self._unsummed = []
-            self._host.submit(partial(self._guarded, partial(self.model.add, accepted)))
+            self._host.submit(partial(self._call_strategy, partial(self.model.add, accepted)))
 
     def take_evaluation(self, event: ev.EvaluationArrived, columns: Sequence[str] = ()) -> do.Reject | None:
         """Returns None if the evaluation counts."""
         spec = self._job.spec
-        least = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
-        if not least <= event.examples <= spec.limits.max_examples:
+        min_examples = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
+        if not min_examples <= event.examples <= spec.limits.max_examples:
             self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "BAD_EXAMPLES"))
             return do.Reject(event.silo, "REJECTED", "BAD_EXAMPLES")
         if columns and self.engine.awaits_evaluation(event.silo) and self._refuses_columns(event.silo, columns):
@@ -237,7 +238,7 @@ class Coordinator:
                 refusal = action
                 continue
             if isinstance(action, do.CountEvaluation):
-                self.recorder.evaluation_counts(event)
+                self.recorder.add_evaluation(event)
             self._perform(action)
         return refusal
 
@@ -248,11 +249,11 @@ class Coordinator:
         engine = self.engine
         recorder = self.recorder
         if type(action) is do.SendTask:  # the most frequent one, for which `match` is too slow
-            recorder.task_sent(host.clock())
+            recorder.note_task_sent(host.clock())
             return host.act(action)
         match action:
             case do.OpenRound():
-                self._open(action)
+                self._open_round(action)
             case do.Unmask():
                 self.flush()
             case do.Commit():
@@ -260,7 +261,7 @@ class Coordinator:
                 record = recorder.close_round(action, host.clock())
                 host.queue(partial(self._commit, action, record, engine.snapshot_after_commit()))
             case do.Abandon():
-                self.flush()  # which overwrites the last update
+                self.flush()  # adding an update to the sum also erases it from memory
                 host.submit(self.model.discard)
                 if action.round == 1:
                     self.columns.follow_majority()
@@ -278,16 +279,16 @@ class Coordinator:
                 host.queue(partial(self._save, action, engine.snapshot()))
         host.act(action)
 
-    def _open(self, action: do.OpenRound) -> None:
+    def _open_round(self, action: do.OpenRound) -> None:
         self._cohort = action.cohort
-        self._receipts = {}
+        self._pending_receipts = {}
         self.recorder.open_round(action, self._host.clock(), self._host.date())
-        self._site_weights = {silo: own for silo, own in self._declared_weights.items() if silo in action.cohort}
+        self._site_weights = {silo: weight for silo, weight in self._declared_weights.items() if silo in action.cohort}
         self._weights = {**weighted(action.cohort, self.model.weights), **self._site_weights}
         start = RoundStart.of(action.round, self._weights, action.planned_steps)
-        self._host.submit(partial(self._guarded, partial(self.model.open, start)))
+        self._host.submit(partial(self._call_strategy, partial(self.model.open, start)))
 
-    def _guarded(self, work: Callable[[], T]) -> T | None:
+    def _call_strategy(self, work: Callable[[], T]) -> T | None:
         """Does work that calls the strategy. An exception fails the job: another attempt would end the same way."""
         try:
             return work()
@@ -296,8 +297,9 @@ class Coordinator:
             self._host.queue(self._fail)
             return None
 
-    def _note_failure(self, error: BaseException, what: str) -> None:
-        message = f"strategy {self._job.spec.strategy.name} raised {' '.join(what.split())[:300]} ({place_of(error)})"
+    def _note_failure(self, error: BaseException, description: str) -> None:
+        one_line = " ".join(description.split())[:300]
+        message = f"strategy {self._job.spec.strategy.name} raised {one_line} ({place_of(error)})"
         self.failure_frames = self.failure_frames or frames_of(error)
         self._failure = self._failure or ev.CannotContinue(reasons.STRATEGY_FAILED, message)
 
@@ -308,39 +310,41 @@ class Coordinator:
         self.handle(self._failure)
 
     async def _commit(self, action: do.Commit, record: RoundRecord, engine: Snapshot) -> None:
-        """The training's metrics pass the privacy thresholds, the checkpoint is written, and only then can a silo get
-        the new model."""
+        """Computes the next model and writes its checkpoint. Only then is the engine told, so that no silo gets a
+        model that a crash could lose."""
         host = self._host
         population = self._population - len(self._job.spec.test_silos) if self._population else self.engine.trainers
-        advance = partial(self._advance, population, self.engine.earlier_models())
-        result = await host.compute(partial(self._guarded, advance))
+        advance = partial(self._compute_next_model, population, self.engine.earlier_models())
+        result = await host.compute(partial(self._call_strategy, advance))
         record.lap("close", host.clock())
         if result is None or self._failure:
             await self._fail()
-            return await self._undo(action, reasons.JOB_ENDED)
+            return await self._roll_back(action, reasons.JOB_ENDED)
         if result.members != action.outcomes.full + action.outcomes.partial:
             raise AssertionError("the sum holds other updates than the round")
         if not result.finite:
-            return await self._undo(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
+            return await self._roll_back(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
         self.recorder.commit(record, result)
         if not result.changed:  # the engine hears of that only after the checkpoint
             engine = engine | {"unchanged": engine.get("unchanged", 0) + 1}
-        state = self.state(engine) | {"receipts": self.receipts.after(action.round, self._receipts)}
+        # The checkpoint needs the new receipts, but no silo may hear of them unless it has been written.
+        state = self.state(engine) | {"receipts": self.receipts.preview_commit(action.round, self._pending_receipts)}
         if not await self._storage.checkpoint(action.round, state):
-            self.recorder.take_back(record)
-            return await self._undo(action, reasons.CHECKPOINT_FAILED)
-        self.receipts.commit(action.round, self._receipts)
+            self.recorder.undo_commit(record)
+            return await self._roll_back(action, reasons.CHECKPOINT_FAILED)
+        self.receipts.commit(action.round, self._pending_receipts)
         record.lap("checkpoint", host.clock())
         self.handle(ev.Committed(action.round, action.attempt, result.changed))
 
-    def _advance(self, population: int, in_use: set[int]) -> RoundResult:
+    def _compute_next_model(self, population: int, in_use: set[int]) -> RoundResult:
         result = self.model.advance(population, in_use)
-        fault = self.model.unstorable()  # if the strategy's `state` raises, it does so here, and not in the host
+        # If the strategy's `state` raises, it does so here, and not in the host.
+        fault = self.model.explain_unstorable_state()
         if fault and not self.model.simulated:
             raise StrategyError(fault)
         return result
 
-    async def _undo(self, action: do.Commit, reason: str) -> None:
+    async def _roll_back(self, action: do.Commit, reason: str) -> None:
         await self._storage.restore()
         self.handle(ev.CommitFailed(action.round, action.attempt, reason))
 
@@ -349,9 +353,9 @@ class Coordinator:
         recorder = self.recorder
         record = recorder.record_of(action.round, host.clock(), host.date())
         released = recorder.close_evaluation(record, action)
-        value = recorder.better(released.values, action.comparison)
-        if value and not action.is_initial:
-            await self._storage.keep_best(record, value)
+        new_best = recorder.describe_if_best(released.values, action.comparison)
+        if new_best and not action.is_initial:
+            await self._storage.keep_best(record, new_best)
         record.lap("evaluate", host.clock())
         self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise.get(LOSS, 0.0)))
 

@@ -45,7 +45,7 @@ def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
 
 
 def check(app: Client, noise: Noise, context: Context) -> str:
-    """Returns a line for people about this silo's noise. Raises Unsupported if DP-SGD cannot be ensured."""
+    """Returns a line for the log that describes this silo's noise. Raises Unsupported if DP-SGD cannot be ensured."""
     method = getattr(app, "check_dp_sgd", None)
     if method is None:
         # Every adapter can evaluate for examples. Only that of torch knows the persons, or runs the loop.
@@ -59,27 +59,32 @@ def check(app: Client, noise: Noise, context: Context) -> str:
 
 
 def noised(
-    noise: Noise, ranges: Mapping[str, Range], examples: int, metrics: Mapping[str, float], *place: object
+    noise: Noise, ranges: Mapping[str, Range], examples: int, metrics: Mapping[str, float], *seed_keys: object
 ) -> dict[str, float]:
-    """Returns what may leave the silo: each metric's counts with noise, divided by the number of examples."""
-    found: dict[str, float] = {}
-    for name, width in noise.metric_widths(ranges).items():
-        shares = _shares(name, metrics.get(name))
+    """Returns what may leave the silo: each metric's counts with Gaussian noise, divided by the number of examples.
+
+    ``seed_keys``, such as the round and the silo, select the random stream if the noise follows a simulation's seed.
+    """
+    noisy_metrics: dict[str, float] = {}
+    for name, deviation in noise.metric_widths(ranges).items():
+        shares = _get_bounded_shares(name, metrics.get(name))
         if shares is not None:
-            drawn = width / examples * noise.normal(len(shares), name, *place)
-            found |= zip(counts.names_of(name), (shares + drawn).tolist(), strict=True)
-    return found
+            # The standard deviation is that for a count, and a share is a count divided by the examples.
+            gaussian = deviation / examples * noise.normal(len(shares), name, *seed_keys)
+            noisy_metrics |= zip(counts.names_of(name), (shares + gaussian).tolist(), strict=True)
+    return noisy_metrics
 
 
-def withheld(measured: Iterable[str], sent: Mapping[str, float]) -> list[str]:
+def list_withheld(measured: Iterable[str], sent: Mapping[str, float]) -> list[str]:
     """Returns the metrics of which nothing is sent."""
     return [name for name in measured if counts.names_of(name)[0] not in sent]
 
 
-def _shares(name: str, value: float | None) -> Floats | None:
+def _get_bounded_shares(name: str, value: float | None) -> Floats | None:
     """Returns None unless the adapter has bounded what one example adds to the metric."""
     if isinstance(value, BoundedCounts):
         return value.shares
     if name != counts.ACCURACY or value is None or isinstance(value, Pooled):
         return None
+    # A NaN would stay visible through any noise.
     return np.array([0.5 if math.isnan(value) else min(max(value, 0.0), 1.0)])

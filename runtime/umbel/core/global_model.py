@@ -1,4 +1,11 @@
-"""The global model, with everything that decides how it changes: the strategy, and the sums of the open round."""
+"""The global model, with everything that decides how it changes: the strategy, and the sums of the open round.
+
+A *broadcast* is the model together with an algorithm's further vectors, such as SCAFFOLD's control variate. A *reply*
+is an update together with such vectors. ``down`` is the layout of the model, and ``up`` that of an update.
+
+*Masters* are master weights, as in mixed-precision training. If the model has half precision, or travels as 4-bit
+differences, the strategy changes a precise copy, so that small steps add up and are not rounded away.
+"""
 
 from __future__ import annotations
 
@@ -108,7 +115,7 @@ class GlobalModel:
         self.reply_bound = self._algorithm.reply_bound(self._max_abs) if self._algorithm else 0.0
         self._replies = Accumulator(self.query.reply_vectors) if self.query.replies else None
         # An update is a difference to the model that its silo got. These parts of that model are needed to read it.
-        self._needed = [
+        self._rebased_segments = [
             segment
             for segment in segments(down, up)
             if not segment.trained or isinstance(self.strategy, RebasingStrategy)
@@ -136,7 +143,7 @@ class GlobalModel:
         """Returns what a checkpoint holds beside the model. These are no copies."""
         return {**self.strategy.state(), **{MASTER + dtype: master for dtype, master in self._masters.items()}}
 
-    def unstorable(self) -> str:
+    def explain_unstorable_state(self) -> str:
         """Returns why a checkpoint could not hold the strategy's state; empty if it can."""
         for name, array in self.strategy.state().items():
             dtype = np.asarray(array).dtype.name
@@ -150,20 +157,20 @@ class GlobalModel:
             self.model[:] = model
         self.strategy.restore({name: array for name, array in arrays.items() if not name.startswith(MASTER)})
         self._masters = {
-            region.dtype: self._master(region.dtype, arrays.get(MASTER + region.dtype, region.of(self.model)))
+            region.dtype: self._make_master(region.dtype, arrays.get(MASTER + region.dtype, region.of(self.model)))
             for region in trained(self.query.down)
             if region.dtype in HALVES or self._difference is not None
         }
         self.difference = None
         self._fill_broadcast()
 
-    def _master(self, dtype: str, values: Array) -> NDArray[Any]:
+    def _make_master(self, dtype: str, values: Array) -> NDArray[Any]:
         """Returns the master of the weights of this dtype, with these values."""
         master = np.require(values, master_dtype(dtype), "W")
         return master.copy() if np.may_share_memory(master, self.model) else master
 
     def _fill_broadcast(self) -> bool:
-        """Returns whether the algorithm's vectors are finite."""
+        """Copies the algorithm's vectors into the broadcast. Returns whether they are finite in its dtype."""
         vectors = self.query.broadcast_in(self.broadcast)
         for name, vector in vectors.items():
             assert self._algorithm is not None
@@ -182,11 +189,14 @@ class GlobalModel:
 
     def examine(self, replies: Bytes) -> list[checks.ValueCheck]:
         """Checks the values of one reply in each row. Any thread may call it."""
-        found = checks.examine_rows(self.query.update_in(replies), self.query.up, self._max_abs)
+        update_checks = checks.examine_rows(self.query.update_in(replies), self.query.up, self._max_abs)
         if self._replies is None:
-            return found
-        vectors = checks.examine_rows(replies, self._replies.layout, self.reply_bound)
-        return [other if other.fault and not own.fault else own for own, other in zip(found, vectors, strict=True)]
+            return update_checks
+        # The update's check has the norm, so it stands unless only the further vectors have a fault.
+        for index, vector_check in enumerate(checks.examine_rows(replies, self._replies.layout, self.reply_bound)):
+            if vector_check.fault and not update_checks[index].fault:
+                update_checks[index] = vector_check
+        return update_checks
 
     def examine_arrived(self, reply: Bytes | SpooledUpdate) -> checks.ValueCheck:
         """Checks the values of one reply, in memory or in the spool. Any thread may call it. Raises SpoolError."""
@@ -207,12 +217,13 @@ class GlobalModel:
         return self.aggregation.admit(facts, rescale, examples)
 
     def add(self, accepted: Sequence[Accepted]) -> None:
-        """Adds replies to the sums. A single one is overwritten."""
+        """Adds replies to the sums. A single one, as a real server passes it, is also erased from memory."""
+        # Fractions are exact, so the order of arrival does not change the sums.
         for name in self._scalar_sums:
             for arrival, admitted in accepted:
                 number = Fraction(arrival.event.scalars[SCALAR + name])
                 self._scalar_sums[name] += Fraction(admitted.admission.weight) * number
-        if self._needed:
+        if self._rebased_segments:
             accepted = [(arrival, self._rebase(arrival, admitted)) for arrival, admitted in accepted]
         if len(accepted) == 1:
             ((arrival, admitted),) = accepted
@@ -220,30 +231,34 @@ class GlobalModel:
                 self._replies.fold(arrival.reply, admitted.admission.weight, wipe=True)
             self.aggregation.fold(self.query.update_in(arrival.reply), admitted)
             return
-        rows = self._rows([arrival for arrival, _ in accepted])
+        rows = self._stack_replies([arrival for arrival, _ in accepted])
         self.aggregation.fold_rows(self.query.update_in(rows), [admitted for _, admitted in accepted])
         if self._replies is not None:
             self._replies.fold_rows(
                 rows, np.array([admitted.admission.weight for _, admitted in accepted]), np.ones(len(rows))
             )
 
-    def _rows(self, arrivals: Sequence[Arrival]) -> Bytes:
+    def _stack_replies(self, arrivals: Sequence[Arrival]) -> Bytes:
         """Returns one reply in each row. A whole batch needs no copy."""
         batch = arrivals[0].batch
         if batch is not None and len(batch) == len(arrivals) and all(arrival.batch is batch for arrival in arrivals):
             return batch
         rows = self.query.reply.rows(len(arrivals))
-        for place, arrival in enumerate(arrivals):
-            rows[place] = arrival.reply
+        for index, arrival in enumerate(arrivals):
+            rows[index] = arrival.reply
         return rows
 
     def _rebase(self, arrival: Arrival, admitted: AdmittedUpdate) -> AdmittedUpdate:
-        """Makes floating-point buffers values, and integers differences to the newest model."""
+        """Rewrites, in place, the parts of an update that depend on the model from which its silo started.
+
+        Floating-point buffers become values, and integers become differences to the newest model. If a stale silo got
+        a counter at 100 and sends +30, and the newest model has 120, then its update becomes +10.
+        """
         event = arrival.event
         update = self.query.update_in(arrival.reply)
         staleness = self._round - event.round
         rescale = admitted.rescale
-        for index, segment in enumerate(self._needed):
+        for index, segment in enumerate(self._rebased_segments):
             values = segment.of_update(update)
             newest = segment.of_model(self.model)
             received = self.earlier[event.round - 1][index] if staleness else newest
@@ -253,9 +268,10 @@ class GlobalModel:
             elif staleness and not segment.trained:
                 values += received.astype(np.int64) - newest.astype(np.int64)
             elif staleness and isinstance(self.strategy, RebasingStrategy):
-                whole = values.astype(np.float64) * (rescale * math.sqrt(1 + staleness))  # without FedBuff's weight
-                behind = 0.0 if event.gradients else received.astype(np.float64) - newest.astype(np.float64)
-                values[:] = self.strategy.rebased(whole, behind, staleness)
+                # Such a strategy weights by staleness itself, so FedBuff's 1/√(1 + staleness) is taken out again.
+                undamped = values.astype(np.float64) * (rescale * math.sqrt(1 + staleness))
+                offset = 0.0 if event.gradients else received.astype(np.float64) - newest.astype(np.float64)
+                values[:] = self.strategy.rebased(undamped, offset, staleness)
                 admitted = replace(admitted, rescale=1.0)
         return admitted
 
@@ -269,11 +285,12 @@ class GlobalModel:
     def advance(self, population: int, in_use: Collection[int]) -> RoundResult:
         """Makes the next model. ``in_use``: the versions on which silos still train. Unless the result is finite, the
         model has to be restored."""
+        # The model changes in place, so what `_rebase` will need for stale updates is copied first.
         self.earlier = {version: parts for version, parts in self.earlier.items() if version in in_use}
         if self._round - 1 in in_use:
-            self.earlier[self._round - 1] = [segment.of_model(self.model).copy() for segment in self._needed]
+            self.earlier[self._round - 1] = [segment.of_model(self.model).copy() for segment in self._rebased_segments]
         if self._algorithm is not None:
-            self._algorithm.close(self._total(population))
+            self._algorithm.close(self._compute_means(population))
         result = self.aggregation.finish(self.model, self.model, self._masters)
         self.difference = self._difference if result.members else None
         if self.difference is not None:
@@ -281,7 +298,8 @@ class GlobalModel:
             result = replace(result, finite=finite and result.finite)
         return replace(result, finite=self._fill_broadcast() and result.finite)
 
-    def _total(self, population: int) -> Total:
+    def _compute_means(self, population: int) -> Total:
+        """Returns the weighted means of the round's replies, for the algorithm's server-side logic."""
         query = self.query
         sums = self.aggregation.accumulator
         means = np.split(trained_mean(self._replies), len(query.replies)) if self._replies else []
@@ -297,7 +315,7 @@ def master_dtype(dtype: str) -> np.dtype[Any]:
 
 
 def add_finitely(differences: NDArray[Any], received: NDArray[Any]) -> None:
-    """No honest silo sends a difference whose sum overflows. Such a component counts as unchanged."""
+    """Adds ``received`` in place. A component that overflows, as no honest silo's does, counts as unchanged."""
     with np.errstate(over="ignore"):
         differences += received
     np.copyto(differences, received, where=~np.isfinite(differences))

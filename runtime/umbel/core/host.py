@@ -62,5 +62,6 @@ class Storage(Protocol):
 
 def complete(step: Step) -> None:
     """Runs a step for a host that never waits."""
+    # A coroutine yields only when it has to wait. So it runs to its end here, without entering the loop's body.
     for _ in step().__await__():
         raise AssertionError("this host has no event loop")

@@ -84,13 +84,15 @@ class Int4Updates:
         def encode_piece(index: int) -> None:
             piece = self._encoded_pieces[index]
             region = self._trained_regions[piece.region.dtype]
-            mine, theirs = region.of(result)[piece.values], region.of(received)[piece.values]
+            after = region.of(result)[piece.values]
+            before = region.of(received)[piece.values]
             errors = residual[self._residual_starts[index] : self._residual_starts[index + 1]]
             encoded = reply[piece.bytes]
-            done = loops.BlockResult() if is_gradient else loops.encode_update(mine, theirs, errors, limit, encoded)
-            if done.values < len(mine):
+            # The compiled loop encodes as much as it can, which may be nothing. NumPy gives the same bits for the rest.
+            done = loops.BlockResult() if is_gradient else loops.encode_update(after, before, errors, limit, encoded)
+            if done.values < len(after):
                 rest = slice(done.values, None)
-                _encode(mine[rest], None if is_gradient else theirs[rest], errors[rest], limit, encoded[done.bytes :])
+                _encode(after[rest], None if is_gradient else before[rest], errors[rest], limit, encoded[done.bytes :])
 
         cores.each(encode_piece, range(len(self._encoded_pieces)))
 
@@ -129,6 +131,7 @@ def _encode(
             sent = np.clip(corrected, -bound, bound)
         encoded[:] = codecs.encode_values(codecs.INT4, sent)
 
+        # The new residual is what the server will not see. That includes its rounding to the model's dtype.
         decoded = codecs.decode_values(codecs.INT4, encoded, len(update))
         corrected -= decoded.astype(result.dtype, copy=False).astype(working_dtype, copy=False)
         residual[:] = corrected

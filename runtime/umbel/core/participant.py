@@ -21,7 +21,7 @@ import numpy as np
 
 from umbel.core.caller import TRAINING_LOSS, UserTaskWorker
 from umbel.core.int4_update import Int4Updates
-from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch
+from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.api import Unsuitable
 from umbel.sdk.steps import Progress
 from umbel.tensors import codecs
@@ -42,7 +42,7 @@ class Participant:
         job = caller.job
         self._job = job
         self._reply = reply
-        self._algorithm = _algorithm(job) if job.whole_replies else None
+        self._algorithm = _create_algorithm(job) if job.whole_replies else None
         self._difference = Difference(job.model, job.query.up)
         self._int4 = Int4Updates(job, reply) if job.codec == codecs.INT4 and not caller.follows else None
 
@@ -52,53 +52,57 @@ class Participant:
         return self._algorithm is not None and self._algorithm.records
 
     @property
-    def has_own_models(self) -> bool:
+    def has_personal_models(self) -> bool:
         """Whether clients evaluate something else than the global model."""
         return bool(self._job.local_parameters) or (self._algorithm is not None and self._algorithm.is_personal)
 
     def train(self, batch: TaskBatch) -> TrainedBatch:
-        query = self._job.query
-        wanted = batch.training_loss and self._job.noise is None  # that number has no noise, whatever a task asks for
-        losses = self.caller.training_losses(replace(batch, model=query.model_in(batch.model))) if wanted else []
-        trained = self.caller.fit(batch) if self._algorithm is None else self._by_algorithm(self._algorithm, batch)
-        for place, loss in enumerate(losses):
-            if isinstance(loss, str):
-                trained.failed[place] = loss
+        losses: list[float | FailedCall] = []
+        # This loss has no noise, so under differential privacy it is not sent, whatever a task asks for.
+        if batch.training_loss and self._job.noise is None:
+            losses = self.caller.compute_training_losses(replace(batch, model=self._job.query.model_in(batch.model)))
+        trained = self.caller.fit(batch) if self._algorithm is None else self._run_algorithm(self._algorithm, batch)
+        for row, result in enumerate(losses):
+            if isinstance(result, FailedCall):
+                trained.failed[row] = result
             else:
-                trained.scalars[place] = {**trained.scalars[place], TRAINING_LOSS: loss}
+                trained.scalars[row] = {**trained.scalars[row], TRAINING_LOSS: result}
         return trained if self._int4 is None else self._int4.encode(batch, trained)
 
-    def _by_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
-        from umbel.core.client_algorithm import SiloHalf
+    def _run_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
+        from umbel.core.client_algorithm import AlgorithmSilo
 
         query = self._job.query
         replies = query.reply.rows(len(batch.silos)) if self._reply is None else self._reply[np.newaxis]
-        return SiloHalf(algorithm, self.caller, self._difference, batch).train(replies)
+        return AlgorithmSilo(algorithm, self.caller, self._difference, batch).train(replies)
 
-    def evaluate(self, batch: TaskBatch) -> list[Measurement | str]:
+    def evaluate(self, batch: TaskBatch) -> list[Measurement | FailedCall]:
         if batch.central:
             return self.caller.evaluate(replace(batch, model=self._job.query.model_in(batch.model)))
-        return self.caller.evaluate(self.own_models(batch))
+        return self.caller.evaluate(self.personalize(batch))
 
-    def own_parameters(self, batch: TaskBatch) -> dict[str, Any]:
-        """Returns the tensors that the work's one client evaluates. They are valid until the caller is used again."""
-        return self.caller.arguments(self.own_models(batch), 0, Progress())[0]
+    def get_personal_weights(self, batch: TaskBatch) -> dict[str, Any]:
+        """Returns the weights that a batch of one client evaluates. The next call of its code overwrites them."""
+        parameters, _ = self.caller.make_arguments(self.personalize(batch), 0, Progress())
+        return parameters
 
-    def own_models(self, batch: TaskBatch) -> TaskBatch:
-        """Returns the work with the models that the clients use: personal ones, or the global one."""
+    def personalize(self, batch: TaskBatch) -> TaskBatch:
+        """Returns the batch with each client's personal model in place of the global one, if the algorithm has such."""
         if self._algorithm is None:
             return batch
-        from umbel.core.client_algorithm import SiloHalf
+        from umbel.core.client_algorithm import AlgorithmSilo
 
-        return replace(batch, model=SiloHalf(self._algorithm, self.caller, self._difference, batch).own_models())
+        silo = AlgorithmSilo(self._algorithm, self.caller, self._difference, batch)
+        return replace(batch, model=silo.get_personal_models())
 
 
-def _algorithm(job: JoinedJob) -> Algorithm:
-    """The algorithms are imported only here. They bring the manifest along, which would slow every silo's start."""
+def _create_algorithm(job: JoinedJob) -> Algorithm:
+    # The algorithms are imported only here. They bring the manifest along, which would slow every silo's start.
     from umbel.algorithms import create, query_of
     from umbel.algorithms.algorithm import Algorithm
 
-    made = create(job.algorithm, job.parameters) if job.algorithm else Algorithm({"serverLearningRate": 1.0})
-    if not isinstance(made, Algorithm) or query_of(made, job.model) != job.query:
+    # TopK's error feedback runs inside an algorithm. If the job has none, it gets the base class, which only trains.
+    algorithm = create(job.algorithm, job.parameters) if job.algorithm else Algorithm({"serverLearningRate": 1.0})
+    if not isinstance(algorithm, Algorithm) or query_of(algorithm, job.model) != job.query:
         raise Unsuitable(f"{job.algorithm} is not the same here as at the server; use the job's version of its code")
-    return made
+    return algorithm

@@ -15,11 +15,11 @@ from umbel.tensors.layout import Layout
 
 MASKS = "spec.privacy.secureAggregation"
 REVEALING = "for a model in half precision, whose sum could reveal single updates"
-WEIGHING = ("admit", "weight_of", "weight_bound", "scale_bound")
+WEIGHTING_METHODS = ("admit", "weight_of", "weight_bound", "scale_bound")
 
 
 def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
-    """Raises StrategyError."""
+    """Raises StrategyError if one of these features cannot work with this strategy or this model."""
     name = job.spec.strategy.name
     privacy = job.spec.privacy
     if job.spec.server.spool and isinstance(strategy, SingleUpdateStrategy | Algorithm):
@@ -30,12 +30,13 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
         if getattr(job.spec.compression, field) == "Int4" and isinstance(strategy, Algorithm):
             fault = f"Int4 is incompatible with strategy {name}, which has client-side logic"
             raise StrategyError(f"spec.compression.{field}: {fault}; use Int8, or another strategy")
-    weighs = name not in BUILT_IN and (
+    # The manifest checks the built-in strategies. One of the user's is judged by the methods that it overrides.
+    has_custom_weighting = name not in BUILT_IN and (
         isinstance(strategy, SingleUpdateStrategy)
-        or any(getattr(type(strategy), method) is not getattr(FedAvg, method) for method in WEIGHING)
+        or any(getattr(type(strategy), method) is not getattr(FedAvg, method) for method in WEIGHTING_METHODS)
     )
-    for field, given in ((MASKS, privacy.secure_aggregation), (NOISE, privacy.differential_privacy)):
-        if given and weighs:
+    for field, is_enabled in ((MASKS, privacy.secure_aggregation), (NOISE, privacy.differential_privacy)):
+        if is_enabled and has_custom_weighting:
             remedy = "make it a subclass of FedAvg without its own `admit`"
             raise StrategyError(f"spec.strategy.name: {name} weights single updates, which {field} rules out; {remedy}")
     if privacy.secure_aggregation and isinstance(strategy, Algorithm) and strategy.scalar_replies:

@@ -38,6 +38,6 @@ def for_client(parameters: Mapping[str, float]) -> dict[str, float]:
     return _Watched(parameters) if parameters.get(MU) else dict(parameters)
 
 
-def is_ignored(given: Mapping[str, float]) -> bool:
+def is_ignored(parameters: Mapping[str, float]) -> bool:
     """Whether what `for_client` has returned has a ``mu`` that nobody has read."""
-    return isinstance(given, _Watched) and not given.read
+    return isinstance(parameters, _Watched) and not parameters.read

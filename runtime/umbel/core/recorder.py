@@ -9,7 +9,7 @@ from umbel.aggregation.departures import RESCALE_CAP, SITE_WEIGHT
 from umbel.aggregation.member_dp import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
 from umbel.aggregation.round import RoundResult
-from umbel.core.best import better
+from umbel.core.best import describe_if_best
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_results import EvaluationSums
@@ -53,7 +53,7 @@ class Recorder:
             for phase in ("train", "evaluate"):
                 self._releaser.remember(phase, record["round"], record[phase])
         self._open = RoundRecord(0, 0, 0.0)  # the latest attempt
-        self._unsent = 0  # its tasks
+        self._unsent_tasks = 0
         self._training = self._releaser.reducer()
         self._evaluation = EvaluationSums(job, self._releaser.reducer)
         self._rounding = Rounding()
@@ -82,19 +82,20 @@ class Recorder:
     def open_round(self, action: do.OpenRound, now: float, date: float) -> None:
         self._open = RoundRecord(action.round, action.attempt, date, mark=now)
         self._open.seconds["gather"] = now - self.idle_since
-        self._unsent = len(action.cohort)
+        self._unsent_tasks = len(action.cohort)
         self._rescale_capped = 0
         self._site_weighted = 0
         self._training = self._releaser.reducer()
         self._rounding = Rounding()
 
-    def task_sent(self, now: float) -> None:
-        """Tasks that are sent again later do not count as the broadcast."""
-        if self._unsent:
-            self._unsent -= 1
+    def note_task_sent(self, now: float) -> None:
+        """Times the broadcast. Tasks that are sent again later do not count."""
+        if self._unsent_tasks:
+            self._unsent_tasks -= 1
             self._open.broadcast = now - self._open.mark
 
-    def update_counts(self, arrival: Arrival, examples: int, now: float, *, site_weight: bool = False) -> None:
+    def add_update(self, arrival: Arrival, examples: int, now: float, *, site_weight: bool = False) -> None:
+        """Adds the metrics of an accepted update to the round's sums."""
         metrics = arrival.event.scalars
         if self._noised:  # the budget is for the evaluation's metrics
             metrics = {}
@@ -106,8 +107,8 @@ class Recorder:
         if arrival.event.partial:
             self._rescale_capped += self._exceeds_rescale_cap(arrival.event)
         self._site_weighted += site_weight
-        self._open.update_arrived(now)
-        self._unsent = 0
+        self._open.add_client_time(now)
+        self._unsent_tasks = 0
 
     def _exceeds_rescale_cap(self, event: ev.UpdateArrived) -> bool:
         rounds = self._job.spec.rounds
@@ -116,7 +117,7 @@ class Recorder:
 
     def close_round(self, action: do.Commit | do.Abandon, now: float) -> RoundRecord:
         record = self._open
-        self._unsent = 0
+        self._unsent_tasks = 0
         if record.counts is None:  # otherwise training ended before a commit that has failed
             record.lap("train", now)
         record.counts = action.outcomes
@@ -124,7 +125,8 @@ class Recorder:
 
     def commit(self, record: RoundRecord, result: RoundResult) -> None:
         record.outcome = "Committed"
-        record.take("train", self._releaser.release("train", record.round, self._training))
+        record.set_metrics("train", self._releaser.release("train", record.round, self._training))
+        # The number of examples is None if the round is below the privacy thresholds. Then these are withheld too.
         if record.examples is not None:
             record.update_norm = result.update_norm
             record.update_error = self._rounding.released(floors_of(self._job))
@@ -133,7 +135,7 @@ class Recorder:
             record.departures = {kind: count for kind, count in counts.items() if count}
         self.unreleased = record
 
-    def take_back(self, record: RoundRecord) -> None:
+    def undo_commit(self, record: RoundRecord) -> None:
         """Undoes `commit` for a round that could not be stored."""
         self._releaser.take_back("train", record.round, record.train)
         record.forget_values()
@@ -146,7 +148,7 @@ class Recorder:
         self.idle_since = now
         return record
 
-    # ---- under masks
+    # ---- under secure aggregation
 
     def new_reducer(self) -> Reducer:
         return self._releaser.reducer()
@@ -168,7 +170,7 @@ class Recorder:
         self.evaluating = may_be_best
         self._evaluation = EvaluationSums(self._job, self._releaser.reducer)
 
-    def evaluation_counts(self, event: ev.EvaluationArrived) -> None:
+    def add_evaluation(self, event: ev.EvaluationArrived) -> None:
         self._evaluation.add(event.silo, event.examples, event.metrics)
 
     def record_of(self, round: int, now: float, date: float) -> RoundRecord:
@@ -183,7 +185,7 @@ class Recorder:
         record.is_initial = action.is_initial
         record.by_silo = self._evaluation.by_silo()
         record.external = self._evaluation.external()
-        record.take("evaluate", released)
+        record.set_metrics("evaluate", released)
         if self._job.spec.app.script:
             self.published = {**self.published, **released.values}
         record.evaluation = {"silos": action.silos, "missing": action.missing}
@@ -191,5 +193,5 @@ class Recorder:
             record.evaluation["examples"] = released.examples
         return released
 
-    def better(self, values: Mapping[str, float], silos: do.Comparison) -> dict[str, Any]:
-        return better(self._job, values, self.best, silos)
+    def describe_if_best(self, values: Mapping[str, float], silos: do.Comparison) -> dict[str, Any]:
+        return describe_if_best(self._job, values, self.best, silos)

@@ -66,7 +66,7 @@ class RoundRecord:
         self.seconds[phase] += now - self.mark
         self.mark = now
 
-    def update_arrived(self, now: float) -> None:
+    def add_client_time(self, now: float) -> None:
         self.training_seconds += now - self.mark
 
     def forget_values(self) -> None:
@@ -91,8 +91,8 @@ class RoundRecord:
             if count:
                 self.withheld[reason] = self.withheld.get(reason, 0) + count
 
-    def take(self, phase: str, released: ReleasedMetrics) -> None:
-        """Take over the released metrics of ``phase``, which is train or evaluate."""
+    def set_metrics(self, phase: str, released: ReleasedMetrics) -> None:
+        """Stores the released metrics of ``phase``, which is train or evaluate."""
         if phase == "train":
             self.train = released.values
             self.examples = released.examples

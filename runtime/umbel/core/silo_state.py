@@ -17,7 +17,7 @@ from umbel.sdk import adapter_state
 
 State = Mapping[str, NDArray[Any]]
 
-OWN = "umbel/"
+RESERVED = "umbel/"
 USER = "umbel/user/"  # ctx.state
 ALGORITHM = "umbel/algorithm/"  # control variates, a personal model
 PERSONAL = "umbel/personal/"  # the buffers of a personal model
@@ -27,16 +27,18 @@ RESIDUAL = "umbel/residual/"  # what a codec has left out
 
 
 def private(state: State) -> dict[str, NDArray[Any]]:
-    return {name: array for name, array in state.items() if not name.startswith(OWN)}
+    """Returns the private parameters: the tensors of the model that never leave the silo."""
+    return {name: array for name, array in state.items() if not name.startswith(RESERVED)}
 
 
 def part(state: State, prefix: str, *, copy: bool = True) -> dict[str, NDArray[Any]]:
     """Returns the arrays with this prefix, by their names without it."""
-    found = {name.removeprefix(prefix): array for name, array in state.items() if name.startswith(prefix)}
-    return {name: array.copy() for name, array in found.items()} if copy else found
+    arrays = {name.removeprefix(prefix): array for name, array in state.items() if name.startswith(prefix)}
+    return {name: array.copy() for name, array in arrays.items()} if copy else arrays
 
 
 def with_part(state: State, prefix: str, arrays: State) -> State:
+    """Returns a new state in which ``arrays`` replace everything with this prefix."""
     others = {name: array for name, array in state.items() if not name.startswith(prefix)}
     return others | {prefix + name: array for name, array in arrays.items()}
 

@@ -44,7 +44,7 @@ class SpooledModel(GlobalModel):
     def _new_bytes(self, length: int) -> Bytes:
         return self._allocate(length)
 
-    def _master(self, dtype: str, values: Array) -> NDArray[Any]:
+    def _make_master(self, dtype: str, values: Array) -> NDArray[Any]:
         master = self._masters.get(dtype)
         if master is None:
             master = self._allocate(master_dtype(dtype).itemsize * len(values)).view(master_dtype(dtype))
@@ -53,10 +53,10 @@ class SpooledModel(GlobalModel):
 
     def restore(self, model: Bytes, arrays: Mapping[str, Array]) -> None:
         strategy = self.strategy
-        large = strategy.reserve(self.query.size, self._allocate) if isinstance(strategy, Stateful) else ()
+        on_disk = strategy.reserve(self.query.size, self._allocate) if isinstance(strategy, Stateful) else ()
         # A strategy of the user's may keep and change what it gets.
         copies = {
-            name: array.copy() for name, array in arrays.items() if not (name in large or name.startswith(MASTER))
+            name: array.copy() for name, array in arrays.items() if not (name in on_disk or name.startswith(MASTER))
         }
         super().restore(model, {**arrays, **copies})
 

@@ -6,13 +6,16 @@ virtual, adds the time that its own upload needs.
 
 from __future__ import annotations
 
-RESERVE = 1.25  # for an upload that is slower than the last transfer
-MOST = 0.9  # of the time that is left: a silo with too high an estimate still trains, uploads, and corrects it
+UPLOAD_MARGIN = 1.25  # for an upload that is slower than the last transfer
+MAX_LEAD_SHARE = (
+    0.9  # of the time that is left: a silo with too high an estimate still trains, uploads, and corrects it
+)
 
 
 def lead_seconds(grace: float, upload: float, left: float) -> float:
     """Returns how long before the deadline to stop. Half of ``grace`` is for the step that is running.
 
     ``upload``: the seconds that it is expected to take. ``left``: those until the deadline, once the model has arrived.
+    With a grace of 30 s, an upload of 100 s and 1,000 s left, the silo stops 1.25 × 100 + 15 = 140 s early.
     """
-    return max(grace, min(RESERVE * upload + grace / 2, MOST * left))
+    return max(grace, min(UPLOAD_MARGIN * upload + grace / 2, MAX_LEAD_SHARE * left))

@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.query import Query
+from umbel.common.failure import Failure
 from umbel.core.silo_state import State
 from umbel.privacy.noise import Noise
 from umbel.tensors import codecs
@@ -116,8 +117,23 @@ class TaskBatch:
     central: bool = False
     after_step: Callable[[int, Mapping[str, Any]], bool] | None = None
 
-    def state(self, place: int) -> State:
-        return self.states[place] if self.states else {}
+    def state(self, index: int) -> State:
+        return self.states[index] if self.states else {}
+
+
+@dataclass(frozen=True, slots=True)
+class FailedCall:
+    """The reason why one client of a batch has no result.
+
+    ``failure`` is what a real silo would tell its server. It is None if the user's code is not at fault, as when the
+    time was up.
+    """
+
+    message: str
+    failure: Failure | None = None
+
+    def __str__(self) -> str:
+        return self.message
 
 
 @dataclass
@@ -142,7 +158,7 @@ class TrainedBatch:
     scalars: list[Mapping[str, float]]
     gradients: list[bool]
     states: list[State]
-    failed: dict[int, str] = field(default_factory=dict)
+    failed: dict[int, FailedCall] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     replies: Bytes | None = None
     cut_short: set[int] = field(default_factory=set)
@@ -153,6 +169,7 @@ class TrainedBatch:
 
     @classmethod
     def before(cls, batch: TaskBatch, models: Bytes) -> TrainedBatch:
+        """Returns the results before any training, to be filled in: no steps, no metrics, and the old states."""
         count = len(batch.silos)
         return cls(models, [0] * count, [0] * count, [{}] * count, [False] * count, [*batch.states] or [{}] * count)
 
@@ -168,11 +185,11 @@ class Measurement(NamedTuple):
 
 def copies(model: Bytes, count: int, layout: Layout) -> Bytes:
     """Returns rows with a copy of the one model, or of each client's."""
-    made = layout.rows(count)
-    made[:] = model
-    return made
+    rows = layout.rows(count)
+    rows[:] = model
+    return rows
 
 
-def row(of: Bytes, place: int) -> Bytes:
+def row(array: Bytes, index: int) -> Bytes:
     """Returns one client's row, or the array that all clients share."""
-    return of if of.ndim == 1 else of[place]
+    return array if array.ndim == 1 else array[index]

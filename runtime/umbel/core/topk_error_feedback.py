@@ -26,6 +26,7 @@ AGE = "age"
 
 
 def starting_points(job: JoinedJob, batch: TaskBatch) -> Bytes:
+    """Returns the global model plus its residual for each client."""
     starts = copies(batch.model, len(batch.silos), job.model)
     for start, state in zip(starts, batch.states, strict=False):
         if RESIDUAL + WEIGHTS in state:
@@ -33,28 +34,33 @@ def starting_points(job: JoinedJob, batch: TaskBatch) -> Bytes:
     return starts
 
 
-def carry(job: JoinedJob, updates: Bytes, trained: TrainedBatch) -> None:
-    """Adds each client's residual to its update, and keeps the new one in its state."""
+def sparsify(job: JoinedJob, updates: Bytes, trained: TrainedBatch) -> None:
+    """Replaces each update, in place, by the top k of update + residual. The rest goes into the client's state.
+
+    With k = 1, a total of (5, 2) and ages of (1, 3), the priorities are (5, 6). So (0, 2) is sent, the new residual is
+    (5, 0), and the ages in the next round are (2, 1).
+    """
     up = job.query.up
     limit = largest_sent(job.max_abs)
-    for place, update in enumerate(updates):
-        kind = GRADIENTS if trained.gradients[place] else WEIGHTS
+    for index, update in enumerate(updates):
+        kind = GRADIENTS if trained.gradients[index] else WEIGHTS
         total = vector_of(up, update)
         if job.max_abs and not np.abs(total).max(initial=0) <= job.max_abs:
             continue  # the server refuses it, as it would without the codec
-        state = trained.states[place]
+        state = trained.states[index]
         total += state.get(RESIDUAL + kind, 0.0)
         age = 1 + state.get(RESIDUAL + AGE, 0.0)
-        chosen = _as_sent(job, total * age) != 0
-        sent = _as_sent(job, np.where(chosen, np.clip(total, -limit, limit), 0.0))
+        # The codec keeps the largest magnitudes. So a pass over the priorities selects, and a second one rounds.
+        chosen = _encode_and_decode(job, total * age) != 0
+        sent = _encode_and_decode(job, np.where(chosen, np.clip(total, -limit, limit), 0.0))
         put_vector(up, update, sent)
-        kept = {kind: total - sent, AGE: np.where(chosen, 0.0, age)}
-        trained.states[place] = with_part(
-            state, RESIDUAL, {key: vector.astype(job.query.dtype) for key, vector in kept.items()}
+        feedback = {kind: total - sent, AGE: np.where(chosen, 0.0, age)}
+        trained.states[index] = with_part(
+            state, RESIDUAL, {key: vector.astype(job.query.dtype) for key, vector in feedback.items()}
         )
 
 
-def _as_sent(job: JoinedJob, vector: Floats) -> Floats:
+def _encode_and_decode(job: JoinedJob, vector: Floats) -> Floats:
     up = job.query.up
     update = job.query.up.empty()
     put_vector(up, update, vector)
@@ -64,5 +70,6 @@ def _as_sent(job: JoinedJob, vector: Floats) -> Floats:
 
 def largest_sent(max_abs: float) -> float:
     """Returns the largest bfloat16 within the job's limit. What a residual adds beyond it is sent later."""
+    # A bfloat16 has 8 significant bits, so the mantissa is rounded down to a multiple of 1/256.
     mantissa, exponent = math.frexp(max_abs)
     return math.ldexp(math.floor(mantissa * 256), exponent - 8) if max_abs else math.inf

@@ -39,14 +39,14 @@ class WorkingCopy:
         self._working = working
         self._views = down.views(working)
         self.narrowed = ""  # a weight that `take` has got in half precision, although the model has it in a wider type
-        self._given: dict[str, Array] = {}  # the views that the user's code has got
+        self._user_views: dict[str, Array] = {}  # the views that the user's code has got
         self._floats = [(region, region.of(working)) for region in down.regions if region.dtype in FLOATS]
 
     def parameters(self, private: Mapping[str, Array]) -> dict[str, Array]:
         """Returns a new working copy by name, together with copies of the private parameters. All may be written to."""
         self._working[...] = self.model
-        self._given = {name: view[...] for name, view in self._views.items()}
-        return self._given | {name: array.copy() for name, array in private.items()}
+        self._user_views = {name: view[...] for name, view in self._views.items()}
+        return self._user_views | {name: array.copy() for name, array in private.items()}
 
     def take(self, update: Update, private: Mapping[str, Array]) -> dict[str, Array]:
         """Puts the shared part of the result of `fit` into the working copy, and returns the private part.
@@ -59,34 +59,36 @@ class WorkingCopy:
                 self._require_finite()
             return dict(private)
         arrays = returned_arrays(update)
-        kept = {name: arrays.pop(name) for name in list(arrays) if matches(name, self.local)}
+        new_private = {name: arrays.pop(name) for name in list(arrays) if matches(name, self.local)}
+        # Buffers and integers have no gradient, so they may be left out.
         if update.gradients:
-            arrays = {**self._untrained(), **arrays}
+            arrays = {**self._get_untrained_tensors(), **arrays}
         with np.errstate(all="ignore"):  # the user's code may have set that NumPy raises
             try:
-                self.down.pack(self._detached(arrays), self._working)
+                self.down.pack(self._copy_aliased(arrays), self._working)
             except LayoutError as error:
                 raise ReturnError(str(error)) from error
             self._require_finite()
             if not (update.gradients or self.narrowed):
                 wide = (t.name for t in self.down.tensors if not t.buffer and t.dtype in ("float32", "float64"))
                 self.narrowed = next((name for name in wide if arrays[name].dtype.itemsize == 2), "")
-            return _merge(private, kept)
+            return _merge_private(private, new_private)
 
     def _copy_if_exact(self, returned: object) -> bool:
-        """The quick way for most results: the given views, or new arrays just like them. False for anything else."""
+        """The fast path, for the user's views or new arrays just like them. Otherwise it only returns False."""
         if type(returned) is not dict or len(returned) != len(self._views):
             return False
-        new = []
+        to_copy = []
         for name, view in self._views.items():
             array = returned.get(name)
             if type(array) is not np.ndarray or array.dtype is not view.dtype or array.shape != view.shape:
                 return False
+            # An array that owns its memory cannot overlap the working copy. An unknown view might.
             if array.base is None:
-                new.append((view, array))
-            elif array is not self._given.get(name):
+                to_copy.append((view, array))
+            elif array is not self._user_views.get(name):
                 return False
-        for view, array in new:
+        for view, array in to_copy:
             view[...] = array
         return True
 
@@ -96,26 +98,29 @@ class WorkingCopy:
         trained = (region for region in self.down.regions if region.trained)
         return all(self._is_equal(slice(region.start, region.stop)) for region in trained)
 
-    def _is_equal(self, place: slice) -> bool:
-        received = self.model[place]
-        trained = self._working[place]
+    def _is_equal(self, byte_range: slice) -> bool:
+        received = self.model[byte_range]
+        trained = self._working[byte_range]
         starts = range(0, len(received), BLOCK)
         return all(np.array_equal(received[i : i + BLOCK], trained[i : i + BLOCK]) for i in starts)
 
-    def _untrained(self) -> dict[str, Array]:
+    def _get_untrained_tensors(self) -> dict[str, Array]:
         views = self.down.views(self.model)
         return {t.name: views[t.name] for t in self.down.tensors if t.buffer or t.dtype not in FLOATS}
 
-    def _detached(self, arrays: Mapping[str, Array]) -> dict[str, Array]:
-        """Copies arrays that lie in the working copy at the place of another tensor. Packing would overwrite them."""
-        own = self._views
-        return {name: a.copy() if _is_misplaced(a, own.get(name), self._working) else a for name, a in arrays.items()}
+    def _copy_aliased(self, arrays: Mapping[str, Array]) -> dict[str, Array]:
+        """Copies arrays that are views of another tensor, as after a swap of two. Packing would overwrite them."""
+        safe_arrays = dict(arrays)
+        for name, array in arrays.items():
+            if _is_misplaced(array, self._views.get(name), self._working):
+                safe_arrays[name] = array.copy()
+        return safe_arrays
 
     def _require_finite(self) -> None:
         for region, values in self._floats:
-            where = _not_finite(region, values)
-            if where is not None:
-                name = next(t.name for t in self.down.tensors if t.offset <= where < t.offset + t.nbytes)
+            offset = _find_non_finite(region, values)
+            if offset is not None:
+                name = next(t.name for t in self.down.tensors if t.offset <= offset < t.offset + t.nbytes)
                 cause = "the training diverged here, or the data has missing values"
                 raise ReturnError(f"tensor {name!r} has a value that is not finite; {cause}")
 
@@ -125,20 +130,20 @@ def returned_arrays(update: Update) -> dict[str, Array]:
     if not isinstance(update.parameters, Mapping):
         kind = type(update.parameters).__name__
         raise ReturnError(f"umbel.Update got a {kind}; give it the parameters by name, as a dict")
-    return {name: _array(name, value) for name, value in dict(update.parameters).items()}
+    return {name: _to_numpy(name, value) for name, value in dict(update.parameters).items()}
 
 
 def kept_arrays(state: Mapping[Any, Any], *, copy: bool = True) -> dict[str, Array]:
     """Returns what the user's code has left in ``ctx.state``. Raises ReturnError."""
     convert = np.array if copy else np.asarray
-    kept = {name: convert(_array(name, value)) for name, value in state.items()}
-    for name, array in kept.items():
+    arrays = {name: convert(_to_numpy(name, value)) for name, value in state.items()}
+    for name, array in arrays.items():
         if not isinstance(name, str) or array.dtype.name not in STATE_DTYPES:
             raise ReturnError(f"ctx.state[{name!r}] cannot be kept; use a text as the name, and numbers or an array")
-    return kept
+    return arrays
 
 
-def _array(name: str, value: Any) -> Array:
+def _to_numpy(name: str, value: Any) -> Array:
     if type(value) is np.ndarray:
         return value
     try:
@@ -147,14 +152,14 @@ def _array(name: str, value: Any) -> Array:
         raise ReturnError(f"tensor {name!r} is a {type(value).__name__} that numpy cannot read: {error}") from error
 
 
-def _is_misplaced(array: Array, own: Array | None, working: Flat) -> bool:
-    """Whether ``array`` lies in the working copy, but not at its own place."""
-    if own is not None and array.ctypes.data == own.ctypes.data:
+def _is_misplaced(array: Array, target: Array | None, working: Flat) -> bool:
+    """Whether ``array`` lies in the working copy, but not at the address of ``target``."""
+    if target is not None and array.ctypes.data == target.ctypes.data:
         return False
     return np.may_share_memory(array, working)
 
 
-def _not_finite(region: Region, values: NDArray[Any]) -> int | None:
+def _find_non_finite(region: Region, values: NDArray[Any]) -> int | None:
     """Returns the byte offset of the first value that is not finite, or None.
 
     The dot product of a block with itself is finite unless a value is not finite or huge. This reads the memory only
@@ -170,12 +175,12 @@ def _not_finite(region: Region, values: NDArray[Any]) -> int | None:
     return None
 
 
-def _merge(private: Mapping[str, Array], kept: Mapping[str, Array]) -> dict[str, Array]:
-    surplus = sorted(set(kept) - set(private))
+def _merge_private(private: Mapping[str, Array], returned: Mapping[str, Array]) -> dict[str, Array]:
+    surplus = sorted(set(returned) - set(private))
     if surplus:
         raise ReturnError(f"private tensor {surplus[0]!r} is not one that `initial` made")
     merged = dict(private)
-    for name, array in kept.items():
+    for name, array in returned.items():
         if array.shape != private[name].shape:
             raise ReturnError(f"private tensor {name!r} has shape {array.shape}; it was {private[name].shape}")
         if is_float(array.dtype) and not np.isfinite(array).all():

@@ -18,7 +18,7 @@ from umbel.common import files
 from umbel.common.processes import lifeline
 from umbel.common.processes.child import ChildMessage, Parent
 from umbel.core.questions.answering import Answer
-from umbel.core.questions.asking import AskedSilos, packed_for, reason_of, result_of
+from umbel.core.questions.asking import AskedSilos, pack_arguments, reason_of, result_of
 from umbel.programs.journal import ProgramJournal
 from umbel.programs.loading import load_program
 from umbel.sdk.questions import RESULT_FILE, ProgramContext, ProgramError, Refusal, SilosRefused
@@ -64,7 +64,7 @@ class ServerLink:
         return Answer.from_bytes(bytearray(total))
 
     def save(self, state: Mapping[str, Any]) -> None:
-        packed = packed_for("ctx.save", state)
+        packed = pack_arguments("ctx.save", state)
         with self._writing():
             self._journal.save(packed)
 

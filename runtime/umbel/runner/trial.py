@@ -25,7 +25,7 @@ from umbel.common import exit_codes, job_code, table_variable, trial_messages
 from umbel.common.processes import lifeline
 from umbel.common.script_command import ScriptCommand
 from umbel.common.trial_messages import TrialRequest
-from umbel.core.task_batch import JoinedJob
+from umbel.core.task_batch import FailedCall, JoinedJob
 from umbel.errors import UmbelError
 from umbel.job import Model
 from umbel.manifest.read import parse
@@ -36,7 +36,7 @@ from umbel.sdk.many import ManyClients
 from umbel.sdk.steps import TRIAL_STEPS, Progress
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.batched import BatchedClients
-from umbel.simulation.clients import ClientError, FailedCall
+from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.executor import clients_of
 from umbel.simulation.executors.machines import Machines
@@ -62,11 +62,11 @@ class TrialClients(OneByOne):
         while self._remarks:
             _say(f"notice: {self._remarks.pop()}")
 
-    def fault(self, method: str, error: BaseException) -> str:
-        text = super().fault(method, error)
-        if isinstance(text, FailedCall):
-            raise ClientError(f"the job's code has failed: {text}")
-        return text
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
+        call = super().handle_error(method, error)
+        if call.failure is not None:
+            raise ClientError(f"the job's code has failed: {call}")
+        return call
 
 
 class BriefTrialClients(TrialClients, BriefClients):
@@ -79,9 +79,9 @@ class BriefTrialClients(TrialClients, BriefClients):
         progress.most_steps = TRIAL_STEPS  # for a script, whose own process counts
         return progress
 
-    def fault(self, method: str, error: BaseException) -> str:
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
         try:
-            return super().fault(method, error)
+            return super().handle_error(method, error)
         except ClientError as failure:
             if method == "fit" and self.last.stopped:
                 raise FailedWhenStopped(str(failure)) from None

@@ -8,12 +8,12 @@ from umbel.client.explanations import refused, too_few_for_results
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.silo_state import State
-from umbel.core.task_batch import Measurement
+from umbel.core.task_batch import FailedCall, Measurement
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import SESSION
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING, SiloTable
-from umbel.simulation.clients import Clients, FailedCall
+from umbel.simulation.clients import SCRIPT_ENDED, Clients
 from umbel.simulation.network import ReceivedReplies, VirtualNetwork
 from umbel.simulation.pending_tasks import SimulatedTask
 from umbel.wire import umbel_pb2 as pb
@@ -91,15 +91,17 @@ class AnswerHandler:
         if refusal:
             self._refused(silo, "update", refusal.reason)
 
-    def evaluation(self, silo: str, round: int, attempt: int, found: Measurement | str) -> Mapping[str, float] | None:
+    def evaluation(
+        self, silo: str, round: int, attempt: int, found: Measurement | FailedCall
+    ) -> Mapping[str, float] | None:
         """Tell the engine what a client has measured, or its fault. Returns the metrics if they were accepted."""
-        if isinstance(found, str):
+        if isinstance(found, FailedCall):
             self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, found)))
             return None
         for remark in found.remarks:
             self._complain(remark)
         if found.examples < self._min_examples:
-            too_small = too_few_for_results(self._min_examples)
+            too_small = FailedCall(too_few_for_results(self._min_examples))
             self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, too_small)))
             return None
         event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
@@ -109,11 +111,11 @@ class AnswerHandler:
             return None
         return found.metrics
 
-    def _why_declined(self, silo: str, kind: str, fault: str) -> str:
-        if fault == DONE:
+    def _why_declined(self, silo: str, kind: str, fault: FailedCall) -> str:
+        if fault == SCRIPT_ENDED:
             return DONE
         self._complain(f"{silo}: {fault}")
-        if isinstance(fault, FailedCall):
+        if fault.failure is not None:
             self._silos.failed(silo, kind, fault.failure)
         return "DECLINE_ERROR"
 

@@ -14,18 +14,17 @@ from typing import Any
 
 from umbel.aggregation.member_dp import releaser_of
 from umbel.aggregation.release import Reducer
-from umbel.core.best import better
+from umbel.core.best import describe_if_best
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, Measurement, TaskBatch, TrainedBatch, row
 from umbel.rounds import actions as do
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import panel_of
 from umbel.rounds.reasons import ALL_ROUNDS_COMMITTED, SCRIPTS_ENDED
 from umbel.rounds.view import View
 from umbel.simulation.client_store import ClientStore
-from umbel.simulation.clients import ClientError, Clients
+from umbel.simulation.clients import SCRIPT_ENDED, ClientError, Clients
 from umbel.simulation.population.census import Census
 from umbel.simulation.population.devices import Devices
 from umbel.simulation.settings import CENTRAL, TEST, SimulationPlan
@@ -120,8 +119,8 @@ class Baseline(ABC):
         )
         for work, trained in self.clients.train_each(works):
             for place, fault in trained.failed.items():
-                trainers -= fault == DONE
-                if fault != DONE:
+                trainers -= fault == SCRIPT_ENDED
+                if fault != SCRIPT_ENDED:
                     self._complain(f"{work.silos[place]}: {fault}")
             if trainers:
                 self._step(work, trained)
@@ -143,13 +142,13 @@ class Baseline(ABC):
         if found is None:
             return
         released = self._releaser.release("evaluate", record.round, found)
-        record.take("evaluate", released)
+        record.set_metrics("evaluate", released)
         if self.plan.job.spec.app.script:
             self.clients.published = {**self.clients.published, **released.values}
         missing = len(self.panel) - found.members
         record.evaluation = {"silos": found.members, "missing": missing, "examples": found.examples}
         if not missing and not record.is_initial:
-            value = better(self.plan.job, record.evaluate, self.best)
+            value = describe_if_best(self.plan.job, record.evaluate, self.best)
             if value:
                 record.best = {"round": record.round, **value}
                 self.best = record.best
@@ -165,14 +164,14 @@ class Baseline(ABC):
         )
         for work, answers in self.clients.evaluate_each(works):
             for silo, given in zip(work.silos, answers, strict=True):
-                skipped += given == DONE
-                answer = self._validated.get(silo, given) if given == DONE else given
+                skipped += given == SCRIPT_ENDED
+                answer = self._validated.get(silo, given) if given == SCRIPT_ENDED else given
                 if isinstance(answer, Measurement):
                     found.add(answer.examples, answer.metrics)
                     self.measured.append(answer.metrics)
                     if self.plan.job.spec.app.script:
                         self._validated[silo] = answer
-                elif answer != DONE:
+                elif answer != SCRIPT_ENDED:
                     self._complain(f"{silo}: {answer}")
         return None if 0 < skipped == len(self.panel) else found
 

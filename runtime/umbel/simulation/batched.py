@@ -11,7 +11,7 @@ import numpy as np
 from umbel.aggregation.query import tensors_of
 from umbel.core import proximal_notice, silo_state
 from umbel.core.caller import MODEL
-from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, copies
+from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Client
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.many import Cohort, Evaluations, ManyClients, Updates
@@ -62,7 +62,7 @@ class BatchedClients(OneByOne):
         self._copy_back(returned.parameters, parameters)
         done, planned = cohort.steps_done
         metrics = _of_each(returned.metrics, count)
-        self.measured(work.silos[0], "fit_many", metrics[0])  # all have the same names
+        self.check_metrics(work.silos[0], "fit_many", metrics[0])  # all have the same names
         states = [*work.states] or [{}] * count
         if private:
             states = [
@@ -83,7 +83,7 @@ class BatchedClients(OneByOne):
             if array is not view:
                 view[...] = array
 
-    def evaluate(self, work: TaskBatch) -> list[Measurement | str]:
+    def evaluate(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         count = len(work.silos)
         models = copies(work.model, count, self.job.model)
         private = _private(work)
@@ -93,7 +93,7 @@ class BatchedClients(OneByOne):
             raise ClientError(f"`evaluate_many` returned {type(found).__name__}; return umbel.Evaluations(…)")
         examples = np.broadcast_to(np.asarray(found.num_examples), count).tolist()
         metrics = _of_each(found.metrics, count)
-        self.measured(work.silos[0], "evaluate_many", metrics[0])
+        self.check_metrics(work.silos[0], "evaluate_many", metrics[0])
         return [Measurement(int(n), of_one) for n, of_one in zip(examples, metrics, strict=True)]
 
     def _call(self, method: str, *arguments: Any) -> Any:

@@ -11,25 +11,21 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Mapping, Sequence
 
-from umbel.common.failure import Failure
-from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
+from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import UmbelError, described, place_of
+from umbel.rounds.attempt import DONE
 from umbel.simulation.settings import SimulationPlan
 
 log = logging.getLogger("umbel.client")
 
 Results = Generator[tuple[TaskBatch, TrainedBatch], None, None]
-Answers = Generator[tuple[TaskBatch, list[Measurement | str]], None, None]
+Answers = Generator[tuple[TaskBatch, list[Measurement | FailedCall]], None, None]
+
+SCRIPT_ENDED = FailedCall(DONE)  # the result of a silo whose script has run to its end
 
 
 class ClientError(UmbelError):
     """The error for user code that cannot be simulated. Its text is one line that names the method and the fault."""
-
-
-class FailedCall(str):
-    """The text about an exception of the user's code, with what a real silo would tell its server of it."""
-
-    failure: Failure
 
 
 class Clients(ABC):

@@ -11,6 +11,7 @@ import numpy as np
 
 from umbel.aggregation.release import Floors, Releaser
 from umbel.core.round_record import RoundRecord
+from umbel.core.task_batch import FailedCall
 from umbel.job import Metric
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.settings import TEST, SimulationPlan
@@ -43,7 +44,7 @@ def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) ->
     values: dict[str, list[float]] = defaultdict(list)
     examples = 0
     for _, (answer,) in simulator.clients.evaluate_each(simulator.tests()):
-        if isinstance(answer, str):
+        if isinstance(answer, FailedCall):
             complain(f"{TEST}: {answer}")
             continue
         for remark in answer.remarks:

@@ -11,7 +11,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from umbel.core.task_batch import TaskBatch
+from umbel.core.task_batch import FailedCall, TaskBatch
 from umbel.frameworks.common.adapter import Adapter
 from umbel.partition import parts
 from umbel.sdk.api import Unsuitable
@@ -71,7 +71,7 @@ def _lost_state(clients: OneByOne, work: TaskBatch) -> str:
 
 def _metrics(clients: OneByOne, work: TaskBatch) -> bytes | None:
     (found,) = clients.evaluate(work)
-    return None if isinstance(found, str) else repr(found).encode()
+    return None if isinstance(found, FailedCall) else repr(found).encode()
 
 
 def _result(clients: OneByOne, work: TaskBatch) -> bytes | None:

@@ -18,17 +18,16 @@ from typing import Any
 from umbel.common.failure import Failure
 from umbel.core.caller import Unfinished, UserTaskWorker
 from umbel.core.participant import Participant
-from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
+from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
 from umbel.frameworks.common.adapter import Adapter
-from umbel.rounds.attempt import DONE
 from umbel.sdk.api import Client, Done, Unsuitable, Unsupported
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import as_count
 from umbel.sdk.seeding import FEW, generator_states, seed_each, seed_globals, seeds_of
 from umbel.sdk.steps import Progress
 from umbel.simulation.client_copies import copier, is_untouched
-from umbel.simulation.clients import Answers, ClientError, Clients, FailedCall, Results, allowed_steps, fault_of
+from umbel.simulation.clients import SCRIPT_ENDED, Answers, ClientError, Clients, Results, allowed_steps, fault_of
 from umbel.simulation.settings import SimulationPlan
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
@@ -159,7 +158,7 @@ class OneByOne(Clients, UserTaskWorker):
         self._remarks = []
         return trained
 
-    def measure(self, work: TaskBatch) -> list[Measurement | str]:
+    def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         with self._algorithm_faults():
             found = self._participant.evaluate(work)
         for place, answer in enumerate(found if self._remarks else ()):
@@ -170,12 +169,12 @@ class OneByOne(Clients, UserTaskWorker):
 
     @property
     def has_own_models(self) -> bool:
-        return self._participant.has_own_models
+        return self._participant.has_personal_models
 
     def own_model(self, work: TaskBatch) -> dict[str, Any]:
         """Returns the tensors that the work's one client evaluates."""
         with self._algorithm_faults():
-            return self._participant.own_parameters(work)
+            return self._participant.get_personal_weights(work)
 
     @contextlib.contextmanager
     def _algorithm_faults(self) -> Iterator[None]:
@@ -199,17 +198,15 @@ class OneByOne(Clients, UserTaskWorker):
             self._told.add(about)
             self._remarks.append(f"{silo}: {text}")
 
-    def fault(self, method: str, error: BaseException) -> str:
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
         if isinstance(error, Unsuitable | ClientError):
             raise error
         if isinstance(error, Done):
-            return DONE
+            return SCRIPT_ENDED
         is_optional = method == "evaluate" and type(error) is Unsupported
         if is_optional or isinstance(error, Unfinished):
-            return fault_of(method, error)
-        failed = FailedCall(fault_of(method, error))
-        failed.failure = Failure.of(error, self.plan.job.spec.app.client)
-        return failed
+            return FailedCall(fault_of(method, error))
+        return FailedCall(fault_of(method, error), Failure.of(error, self.plan.job.spec.app.client))
 
     def context(self, silo: str, fields: dict[str, Any]) -> Context:
         own = {"silo": silo, "dataset": self.plan.dataset_for(silo), "rounds": self.rounds, **fields}

@@ -15,7 +15,7 @@ import numpy as np
 
 from umbel.aggregation.checks import ValueCheck
 from umbel.core.silo_state import from_bytes, to_bytes
-from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch
+from umbel.core.task_batch import Bytes, FailedCall, TaskBatch, TrainedBatch
 from umbel.simulation.network import ReceivedReplies
 from umbel.simulation.population.devices import Participation
 from umbel.tensors.layout import Array
@@ -156,7 +156,7 @@ def _answer_to_json(received: ReceivedReplies, row: int) -> dict[str, Any]:
         "gradients": trained.gradients[row],
         "cutShort": row in trained.cut_short,
         "columns": trained.columns.get(row, ()),
-        "failure": trained.failed.get(row),
+        "failure": trained.failed[row].message if row in trained.failed else None,
         "norm": examined.norm,
         "fault": examined.fault,
         "codecErrors": received.errors[row],
@@ -169,7 +169,7 @@ def _answer_from_json(work: TaskBatch, data: Mapping[str, Any], arrays: Mapping[
     replies = arrays[f"reply/{silo}"][np.newaxis]
     state = from_bytes(arrays[f"state/{silo}"].tobytes())
     trained = TrainedBatch(replies, [done], [planned], [data["scalars"]], [data["gradients"]], [state])
-    trained.failed = {} if data["failure"] is None else {0: data["failure"]}
+    trained.failed = {} if data["failure"] is None else {0: FailedCall(data["failure"])}
     trained.cut_short = {0} if data["cutShort"] else set()
     trained.columns = {0: data.get("columns", ())}
     return ReceivedReplies(work, trained, replies, [ValueCheck(data["norm"], data["fault"])], [data["codecErrors"]])

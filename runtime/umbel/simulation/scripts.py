@@ -11,7 +11,7 @@ from typing import Any
 
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
-from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
+from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import ScriptFailed, Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.steps import Progress
@@ -30,7 +30,7 @@ class ScriptedSilos(OneByOne):
         super().__init__(app, plan, job)
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
 
-    def measure(self, work: TaskBatch) -> list[Measurement | str]:
+    def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         found = super().measure(work)
         for silo, answer in zip(work.silos, found, strict=True):
             if isinstance(answer, Measurement) and self.plan.baseline == "local":
@@ -46,10 +46,10 @@ class ScriptedSilos(OneByOne):
 
     def finish(self, newest_for: Callable[[str], TaskBatch], complain: Callable[[str], None]) -> None:
         for silo, app in self._copies.items():
-            work = self._participant.own_models(newest_for(silo))
+            work = self._participant.personalize(newest_for(silo))
             try:
                 progress = Progress()
-                app.finished(*self.arguments(work, 0, progress))
+                app.finished(*self.make_arguments(work, 0, progress))
             except ScriptFailed as error:  # a quorum has finished, or the job would not be complete
                 complain(f"{silo}: {error}")
             except Unsupported as error:

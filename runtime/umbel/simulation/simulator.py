@@ -311,7 +311,7 @@ class Simulator:
     # ---- the storage
 
     async def checkpoint(self, round: int, state: SavedState) -> bool:
-        fault = self._server.unstorable()
+        fault = self._server.explain_unstorable_state()
         if fault:
             self._complain(f"spec.strategy.name: a real run would fail, since {fault}")
         self._store.commit()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from umbel.aggregation.release import Floors, Releaser
-from umbel.core.task_batch import TaskBatch
+from umbel.core.task_batch import FailedCall, TaskBatch
 from umbel.simulation.baselines import Baseline, LocalBaseline
 from umbel.simulation.simulator import Simulator
 
@@ -28,7 +28,7 @@ def at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -
         found[owner] = {}
         sites = found[owner]
         for work, (answer,) in simulator.clients.evaluate_each(_evaluations(simulator, owner)):
-            if isinstance(answer, str):
+            if isinstance(answer, FailedCall):
                 complain(f"{work.silos[0]}: {answer}")
                 continue
             releaser = Releaser(ranges, floors)

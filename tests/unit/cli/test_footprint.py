@@ -46,10 +46,10 @@ def test_without_the_sum_every_client_counts_until_the_round_closed() -> None:
 @pytest.mark.parametrize("examples", [None, 50])
 def test_the_sum_of_times_is_released_with_the_sum_of_examples(examples: int | None) -> None:
     made = RoundRecord(1, 1, 0.0, mark=10.0)
-    made.update_arrived(12.0)
-    made.update_arrived(15.0)
+    made.add_client_time(12.0)
+    made.add_client_time(15.0)
     assert made.to_json()["clientSeconds"] is None
-    made.take("train", ReleasedMetrics(values={}, examples=examples, withheld={}, clipped={}))
+    made.set_metrics("train", ReleasedMetrics(values={}, examples=examples, withheld={}, clipped={}))
     assert made.to_json()["clientSeconds"] == (None if examples is None else 7.0)
 
 

@@ -66,7 +66,7 @@ def test_a_virtual_silo_whose_upload_takes_longer_than_the_grace_sends_a_partial
 async def test_a_real_silo_stops_without_being_told(tmp_path, monkeypatch):
     """The estimate is mocked, since an upload of this length would take hours. Only it can end the training."""
     monkeypatch.setattr(UploadTime, "seconds", lambda self, length: 1e6)
-    monkeypatch.setattr("umbel.core.stopping_time.MOST", 1.0)
+    monkeypatch.setattr("umbel.core.stopping_time.MAX_LEAD_SHARE", 1.0)
     server = FakeServer({"w": np.zeros(2, np.float32)})
     async with running(UntilStopped(), server, tmp_path):
         session = await server.joined()

@@ -48,10 +48,10 @@ def job_file(folder: Path, first: dict[str, Any], config: dict[str, Any] | None 
 
 def simulated(job: Path) -> tuple[str, list[dict[str, int] | None]]:
     """Returns the console's text, and the departures of each round."""
-    with contextlib.redirect_stdout(io.StringIO()) as said, contextlib.redirect_stderr(said):
+    with contextlib.redirect_stdout(io.StringIO()) as console, contextlib.redirect_stderr(console):
         command(["simulate", str(job), "--out", str(job.parent / "run")])
     lines = (job.parent / "run/server/state/history.jsonl").read_text().splitlines()
-    return said.getvalue(), [json.loads(line).get("departures") for line in lines]
+    return console.getvalue(), [json.loads(line).get("departures") for line in lines]
 
 
 @pytest.mark.parametrize(
@@ -66,9 +66,9 @@ def simulated(job: Path) -> tuple[str, list[dict[str, int] | None]]:
 def test_a_cap_is_counted_in_each_round_and_explained_once(
     tmp_path: Path, kind: str, first: dict[str, Any], strategy: Any, counts: list[int]
 ) -> None:
-    said, departures = simulated(job_file(tmp_path, first, strategy=strategy))
+    console, departures = simulated(job_file(tmp_path, first, strategy=strategy))
     assert departures == [{kind: count} if count else None for count in counts]
-    assert said.count(EXPLANATIONS[kind]) == any(counts)
+    assert console.count(EXPLANATIONS[kind]) == (1 if any(counts) else 0)
 
 
 def test_q_fedavg_takes_the_papers_step_with_a_large_q_and_small_losses(tmp_path: Path) -> None:
@@ -79,30 +79,30 @@ def test_q_fedavg_takes_the_papers_step_with_a_large_q_and_small_losses(tmp_path
 
 def test_rounding_that_secure_aggregation_cannot_avoid_is_said(tmp_path: Path) -> None:
     job = job_file(tmp_path, {}, {"loss": 0.05}, strategy=Q, privacy={"secureAggregation": "Quorum"})
-    said, departures = simulated(job)
+    console, departures = simulated(job)
     assert departures == [{"rounding": 1}, None, None]  # then the reference loss has adapted
-    assert EXPLANATIONS["rounding"] in said
+    assert EXPLANATIONS["rounding"] in console
 
 
 @pytest.mark.parametrize(("config", "unchanged"), [({"step": 0}, True), ({"step": 0, "mean": 1}, False), ({}, False)])
 def test_a_job_that_never_changed_the_model_says_so(tmp_path: Path, config: dict[str, Any], unchanged: bool) -> None:
-    said, _ = simulated(job_file(tmp_path, {}, config))
-    for text in (said, (tmp_path / "run/report.html").read_text()):
+    console, _ = simulated(job_file(tmp_path, {}, config))
+    for text in (console, (tmp_path / "run/report.html").read_text()):
         assert ("3 rounds committed, but no silo has changed the model" in text) == unchanged
 
 
 def test_a_failure_in_round_one_leaves_no_model(tmp_path: Path) -> None:
-    said, _ = simulated(job_file(tmp_path, {}, {"step": "not a number"}))
-    assert "Failed: TooManyAbandoned" in said
-    assert "model.safetensors" not in said
+    console, _ = simulated(job_file(tmp_path, {}, {"step": "not a number"}))
+    assert "Failed: TooManyAbandoned" in console
+    assert "model.safetensors" not in console
     assert not (tmp_path / "run/model.safetensors").exists()
 
 
 @pytest.mark.parametrize(("updates", "weighting", "twice"), [(3, None, True), (3, "Uniform", False), (5, None, False)])
 def test_sizes_that_count_twice_are_said(tmp_path: Path, updates: int, weighting: str | None, twice: bool) -> None:
     rounds = {"total": 1, "updates": updates, "selection": "ByExamples"}
-    said, _ = simulated(job_file(tmp_path, {}, rounds=rounds, strategy={"name": "FedAvg", "weighting": weighting}))
-    assert ("counts a silo's size twice" in said) == twice
+    console, _ = simulated(job_file(tmp_path, {}, rounds=rounds, strategy={"name": "FedAvg", "weighting": weighting}))
+    assert ("counts a silo's size twice" in console) == twice
 
 
 @pytest.mark.parametrize(
@@ -119,4 +119,5 @@ def test_sizes_that_count_twice_are_said(tmp_path: Path, updates: int, weighting
 def test_a_client_that_never_reads_mu_is_told(tmp_path: Path, line: str, ignored: bool) -> None:
     job = job_file(tmp_path, {}, strategy="FedProx")
     (tmp_path / "client.py").write_text(CLIENT.replace("ctx.progress(", f"{line}; ctx.progress("))
-    assert simulated(job)[0].count("`fit` ignores spec.strategy.parameters.mu") == ignored
+    console, _ = simulated(job)
+    assert console.count("`fit` ignores spec.strategy.parameters.mu") == (1 if ignored else 0)

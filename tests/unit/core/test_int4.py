@@ -50,19 +50,25 @@ def test_a_value_that_is_not_finite_arrives_as_one(value: float) -> None:
 
 
 def test_what_arrives_and_the_residual_add_up_to_the_updates() -> None:
-    job, model, local = JoinedJob("", 0, {}, MIXED, codec="int4"), filled(MIXED, 0), filled(MIXED, 1)
+    job = JoinedJob("", 0, {}, MIXED, codec="int4")
+    model, local = filled(MIXED, 0), filled(MIXED, 1)
     up, state, totals = job.query.up, {}, dict.fromkeys(MIXED.views(model), 0.0)
     for _ in range(3):
         trained, reply = sent(job, local, model, state), up.empty()
-        state, reply[-job.reply_bytes :] = trained.states[0], trained.replies[0]
+        state = trained.states[0]
+        # The codec decodes in place, from the end of the buffer.
+        reply[-job.reply_bytes :] = trained.replies[0]
         codecs.decode("int4", up, reply)
         totals = {name: totals[name] + view.astype(float) for name, view in up.views(reply).items()}
+    # The residual is one vector, with the 9 values of "odd" before those of "large".
     (residual,) = state.values()
     totals["odd"] += residual[:9].astype(float)
     totals["large"] += residual[9 : 9 + 2**20 + 77].astype(float)
     for name, array in MIXED.views(local).items():
-        right = array.astype(float) - (name != "mean") * MIXED.views(model)[name].astype(float)
-        np.testing.assert_allclose(totals[name], 3 * right, atol=0.02, err_msg=name)
+        update = array.astype(float)
+        if name != "mean":  # a floating-point buffer travels as its value, and all else as a difference
+            update -= MIXED.views(model)[name].astype(float)
+        np.testing.assert_allclose(totals[name], 3 * update, atol=0.02, err_msg=name)
 
 
 def test_silos_get_the_bits_of_the_server_and_the_model_reaches_its_master() -> None:
@@ -84,6 +90,7 @@ def test_a_silo_needs_less_than_a_float32_copy() -> None:
     tracemalloc.start()
     try:
         sent(job, model, model, {})
-        assert tracemalloc.get_traced_memory()[1] < 4 * 2**25
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        assert peak_bytes < 4 * 2**25
     finally:
         tracemalloc.stop()

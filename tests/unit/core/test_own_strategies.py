@@ -112,10 +112,10 @@ def test_an_exception_fails_the_job_and_names_its_place(tmp_path, method, start)
     assert (run.path / "report.html").exists()
 
 
-@pytest.mark.parametrize(("returned", "said"), [("None", "None"), ("total.update.repeat(7)", "shape (7,)")])
-def test_a_change_that_does_not_fit_the_model_fails_the_job(tmp_path, returned, said):
+@pytest.mark.parametrize(("returned", "message"), [("None", "None"), ("total.update.repeat(7)", "shape (7,)")])
+def test_a_change_that_does_not_fit_the_model_fails_the_job(tmp_path, returned, message):
     run = simulated(tmp_path, f"def aggregate(self, total): return {returned}", "umbel.Algorithm")
-    assert f"`aggregate` returned {said}; return the model's change, shape (1,)" in run.reason
+    assert f"`aggregate` returned {message}; return the model's change, shape (1,)" in run.reason
     assert (run.outcome, run.model) == ("Failed", {})
 
 
@@ -128,7 +128,7 @@ def test_an_exception_in_initial_names_its_place(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("body", "base", "said"),
+    ("body", "base", "message"),
     [
         ("def train(self, silo): pass", "umbel.Algorithm", "has to call `silo.fit` once"),
         ("def train(self, silo): silo.fit(); silo.fit()", "umbel.Algorithm", "only once"),
@@ -139,8 +139,8 @@ def test_an_exception_in_initial_names_its_place(tmp_path):
         ("pass", "Median", "looks at single updates; set spec.privacy.allowIndividualRelease"),
     ],
 )
-def test_a_wrong_class_is_explained(tmp_path, body, base, said):
-    with pytest.raises(umbel.UmbelError, match=said):
+def test_a_wrong_class_is_explained(tmp_path, body, base, message):
+    with pytest.raises(umbel.UmbelError, match=message):
         simulated(tmp_path, body, base)
 
 
@@ -168,12 +168,13 @@ def test_what_an_algorithm_has_removed_stays_removed_after_a_restart():
 @pytest.mark.process
 def test_a_state_that_no_checkpoint_can_hold_is_named(tmp_path, capsys):
     body = "def aggregate(self, total): self.kept['last'] = None; return total.update"
-    job, said = job_with(tmp_path, body, "umbel.Algorithm"), "a checkpoint cannot hold 'last'"
+    job = job_with(tmp_path, body, "umbel.Algorithm")
+    message = "a checkpoint cannot hold 'last'"
     umbel.simulate(job, out=tmp_path / "simulated")
-    assert f"a real run would fail, since {said}" in capsys.readouterr().err
+    assert f"a real run would fail, since {message}" in capsys.readouterr().err
     run = umbel.run(job, out=tmp_path / "real", quiet=True)
     assert run.reason.startswith("StrategyFailed")
-    assert said in run.reason
+    assert message in run.reason
 
 
 SCALAR_REPLY = """
@@ -189,6 +190,7 @@ def aggregate(self, total):
 
 def test_an_algorithm_knows_the_round_and_the_tensors_and_replies_with_a_number(tmp_path: Path) -> None:
     run = simulated(tmp_path, SCALAR_REPLY, "umbel.Algorithm")
+    # The mean change is (1 + 1 + 1 + 9) / 4 = 3, and round r adds r × 3 × 10^r.
     assert run.model["w"] == pytest.approx(3 * 10 + 2 * 3 * 100)
     assert first_round(run)["train"] == {"loss": 2}
 

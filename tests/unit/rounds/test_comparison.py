@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from unit.rounds.play import Play, job, last, of, only
 
-from umbel.core.best import better
+from umbel.core.best import describe_if_best
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 
@@ -58,7 +58,7 @@ def test_the_best_model_is_chosen_over_the_same_silos_across_restarts(course: Co
     play, best, kept = started(), {}, 0
     for missing, loss in course:
         closed = one_round(play, missing, loss, nan=nan)
-        if value := better(play.job, {"loss": loss}, best, closed.comparison):
+        if value := describe_if_best(play.job, {"loss": loss}, best, closed.comparison):
             best, kept = value, closed.round
         play = play.restart()
         play.join_all()

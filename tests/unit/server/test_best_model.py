@@ -32,15 +32,15 @@ def keeping(metric: str) -> FederatedJob:
 @pytest.mark.parametrize(("metric", "worse", "better"), [("loss", 0.6, 0.4), ("accuracy", 0.4, 0.6)])
 def test_the_direction_is_that_of_the_metric(metric: str, worse: float, better: float) -> None:
     of, so_far = keeping(metric), {"value": 0.5}
-    assert choice.better(of, {metric: better}, so_far) == {"metric": metric, "value": better}
-    assert choice.better(of, {metric: worse}, so_far) == {}
-    assert choice.better(of, {metric: 0.5}, so_far) == {}  # the earlier one stays
-    assert choice.better(of, {metric: worse}, {}) == {"metric": metric, "value": worse}
-    assert choice.better(of, {}, {}) == {}  # withheld
+    assert choice.describe_if_best(of, {metric: better}, so_far) == {"metric": metric, "value": better}
+    assert choice.describe_if_best(of, {metric: worse}, so_far) == {}
+    assert choice.describe_if_best(of, {metric: 0.5}, so_far) == {}  # the earlier one stays
+    assert choice.describe_if_best(of, {metric: worse}, {}) == {"metric": metric, "value": worse}
+    assert choice.describe_if_best(of, {}, {}) == {}  # withheld
 
 
 def test_a_job_that_asks_for_none_keeps_none() -> None:
-    assert choice.better(job(), {"loss": 0.1}, {}) == {}
+    assert choice.describe_if_best(job(), {"loss": 0.1}, {}) == {}
 
 
 @pytest.mark.parametrize("links", [True, False])

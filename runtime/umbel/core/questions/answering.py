@@ -1,4 +1,4 @@
-"""The silo's half of a question: calls a marked method and encodes what it returns."""
+"""The silo's side of a question: calls a marked method and encodes what it returns."""
 
 from __future__ import annotations
 
@@ -32,6 +32,7 @@ class Answer:
     def to_bytes(self) -> bytes:
         """Returns the length of the form (8 bytes), the form as JSON, and the words; all little-endian."""
         form = self.form.text.encode()
+        # The padding aligns the words, so that they can be read without a copy.
         form += b" " * (-len(form) % 8)
         return b"".join((len(form).to_bytes(8, "little"), form, self.words.astype("<u8", copy=False).data))
 

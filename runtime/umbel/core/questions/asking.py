@@ -34,7 +34,7 @@ class AskedSilos:
     def sum(self, name: str, /, **payload: Any) -> dict[str, NDArray[Any]]:
         if not isinstance(name, str) or not QUESTION_NAME.fullmatch(name):
             raise ProgramError(f"silos.sum: {name!r} is not the name of a method; write silos.sum('name', …)")
-        packed = packed_for(f"silos.sum({name!r})", payload)
+        packed = pack_arguments(f"silos.sum({name!r})", payload)
         if len(packed) > MAX_PAYLOAD:
             fault = f"the payload has {len(packed) >> 20} MiB; send at most {MAX_PAYLOAD >> 20} MiB with a question"
             raise ProgramError(f"silos.sum({name!r}): {fault}")
@@ -45,7 +45,7 @@ class AskedSilos:
         return decode(total.form, total.words)
 
 
-def packed_for(call: str, values: Mapping[str, Any]) -> bytes:
+def pack_arguments(call: str, values: Mapping[str, Any]) -> bytes:
     """Packs what a program gave to ``call``. Raises ProgramError."""
     try:
         return pack(values)
@@ -63,7 +63,7 @@ def result_of(program: Program, silos: AskedSilos, context: ProgramContext) -> s
         raise ProgramError(f"the program raised {described(error)} ({place_of(error)})") from error
     if not isinstance(result, Mapping):
         raise ProgramError(f"the program returned a {type(result).__name__}; return its result as a dict")
-    return json.dumps(_plain(result, "result"), indent=1, ensure_ascii=False, allow_nan=False) + "\n"
+    return json.dumps(_to_json_value(result, "result"), indent=1, ensure_ascii=False, allow_nan=False) + "\n"
 
 
 def reason_of(error: ProgramError) -> str:
@@ -71,16 +71,16 @@ def reason_of(error: ProgramError) -> str:
     return reasons.SILO_REFUSED if isinstance(error, SilosRefused) else reasons.PROGRAM_FAILED
 
 
-def _plain(value: Any, place: str) -> Any:
+def _to_json_value(value: Any, path: str) -> Any:
     """Arrays become lists. NaN and infinity, which JSON lacks, become null."""
     if isinstance(value, np.ndarray | np.generic):
         value = value.tolist()
     if isinstance(value, Mapping):
-        return {str(key): _plain(inner, f"{place}.{key}") for key, inner in value.items()}
+        return {str(key): _to_json_value(inner, f"{path}.{key}") for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(inner, place) for inner in value]
+        return [_to_json_value(inner, path) for inner in value]
     if isinstance(value, float):
         return value if math.isfinite(value) else None
     if value is None or isinstance(value, str | int):
         return value
-    raise ProgramError(f"the program's {place} is a {type(value).__name__}; use JSON values and NumPy arrays")
+    raise ProgramError(f"the program's {path} is a {type(value).__name__}; use JSON values and NumPy arrays")

@@ -1,4 +1,4 @@
-"""The server's half of a question: adds the answers of all silos."""
+"""The server's side of a question: adds the answers of all silos."""
 
 from __future__ import annotations
 
@@ -44,6 +44,7 @@ class CollectedAnswers:
         return not self.missing and not self._refusals and len(set(self._forms.values())) == 1
 
     def replace(self, total: Answer) -> None:
+        """Replaces a masked sum by the unmasked one."""
         self._sum = total
 
     def total(self) -> Answer:

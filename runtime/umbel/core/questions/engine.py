@@ -40,7 +40,7 @@ class ProgramProgress:
 class OpenQuestion:
     """The question that the program is waiting for.
 
-    ``deadline`` is None until the attempt opens. ``told`` holds the silos whose current session has received it.
+    ``deadline`` is None until the attempt opens. ``sent_to`` holds the silos whose current session has received it.
     """
 
     number: int
@@ -48,7 +48,7 @@ class OpenQuestion:
     attempt: int = 1
     failures: int = 0
     deadline: float | None = None
-    told: set[str] = field(default_factory=set)
+    sent_to: set[str] = field(default_factory=set)
 
 
 class QuestionEngine:
@@ -65,14 +65,14 @@ class QuestionEngine:
         self.saved = saved
         self.masked = masked  # a sum of answers has to be unmasked
         self.timeout: float = spec.rounds.timeout_seconds
-        self._granted: float = self.timeout  # that of the open question or computation
+        self._open_timeout: float = self.timeout  # that of the open question or computation
         self.question: OpenQuestion | None = None
         self.progress = ""
         self._members = self.silos if listed else None
         self._connected: set[str] = set()
         self._rounds = spec.rounds
         self._gather: float = gather_seconds(spec)
-        self._most_seconds: float = spec.active_deadline_seconds
+        self._active_deadline: float = spec.active_deadline_seconds
         self._suspended = spec.suspend
         self._now = now
         self._waiting_since = now
@@ -93,7 +93,7 @@ class QuestionEngine:
                 self._members = event.silos & self.silos
                 self._connected &= self._members
             case ev.TermsChanged():
-                self._most_seconds = event.values.get("activeDeadlineSeconds", self._most_seconds)
+                self._active_deadline = event.values.get("activeDeadlineSeconds", self._active_deadline)
                 gather = event.values.get("gatherSeconds", self._gather)
                 self._gather = GATHER_SECONDS if gather == ev.UNSET else gather
                 self._set_timeout(event.values.get("timeoutSeconds", self.timeout))
@@ -109,15 +109,15 @@ class QuestionEngine:
 
     def _set_timeout(self, seconds: float) -> None:
         """A longer timeout extends the open question or computation. A shorter one applies from the next."""
-        if self.question is not None and self.question.deadline is not None and seconds > self._granted:
-            self.question.deadline += seconds - self._granted
-        self._granted = max(self._granted, seconds)
+        if self.question is not None and self.question.deadline is not None and seconds > self._open_timeout:
+            self.question.deadline += seconds - self._open_timeout
+        self._open_timeout = max(self._open_timeout, seconds)
         self.timeout = seconds
 
     def joined(self, silo: str) -> None:
         self._connected.add(silo)
         if self.question is not None:
-            self.question.told.discard(silo)
+            self.question.sent_to.discard(silo)
 
     def left(self, silo: str) -> None:
         self._connected.discard(silo)
@@ -131,7 +131,7 @@ class QuestionEngine:
         """Notes that the program is alive, and has no open question."""
         self.question = None
         self._computing_since = now
-        self._granted = self.timeout
+        self._open_timeout = self.timeout
 
     def awaits(self, silo: str, number: int, attempt: int) -> bool:
         question = self.question
@@ -157,6 +157,7 @@ class QuestionEngine:
         return answers
 
     def settle(self, now: float) -> None:
+        """Counts the open question as answered. From now on, the timeout is for the program's own computation."""
         self.saved.answered += 1
         self.computes(now)
 
@@ -184,12 +185,12 @@ class QuestionEngine:
         self._check_deadlines(now)
         question = self.question
         if question is not None and question.deadline is None and self._connected == self.silos:
-            self._granted = self.timeout
+            self._open_timeout = self.timeout
             question.deadline = now + self.timeout
         if question is None or question.deadline is None:
             return ()
-        due = (self._connected & question.answers.missing) - question.told
-        question.told |= due
+        due = (self._connected & question.answers.missing) - question.sent_to
+        question.sent_to |= due
         return sorted(due)
 
     def _pass_time(self, now: float) -> None:
@@ -199,11 +200,11 @@ class QuestionEngine:
 
     def _check_deadlines(self, now: float) -> None:
         question = self.question
-        timeout = f"spec.rounds.timeoutSeconds ({self._granted:.0f})"
-        if self.saved.active >= self._most_seconds:
-            message = f"the job was active for spec.activeDeadlineSeconds ({self._most_seconds:.0f})"
+        timeout = f"spec.rounds.timeoutSeconds ({self._open_timeout:.0f})"
+        if self.saved.active >= self._active_deadline:
+            message = f"the job was active for spec.activeDeadlineSeconds ({self._active_deadline:.0f})"
             self.end("Failed", reasons.DEADLINE_EXCEEDED, message)
-        elif question is None and now >= self._computing_since + self._granted:
+        elif question is None and now >= self._computing_since + self._open_timeout:
             message = f"the program neither asked nor ended within {timeout}; look for an endless loop, or raise it"
             self.end("Failed", reasons.PROGRAM_FAILED, message)
         elif question is not None and question.deadline is not None and now >= question.deadline:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from umbel.core.questions.answering import Answer, Respondent
-from umbel.core.questions.asking import AskedSilos, packed_for, result_of
+from umbel.core.questions.asking import AskedSilos, pack_arguments, result_of
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.core.questions.packing import unpack
 from umbel.sdk.questions import Program, ProgramContext, QuestionContext, Refusal, SilosRefused
@@ -39,12 +39,12 @@ class _InMemory:
 
     outcome: Outcome
     keep_saved: bool
-    tell: Callable[[str], None]
+    on_progress: Callable[[str], None]
     journaling: bool = True
     warning: str = ""
 
     def save(self, state: Mapping[str, Any]) -> None:
-        packed = packed_for("ctx.save", state)
+        packed = pack_arguments("ctx.save", state)
         if self.keep_saved:
             self.outcome.saved.append(unpack(packed))
 
@@ -52,7 +52,7 @@ class _InMemory:
         self.outcome.files[name] = content
 
     def progress(self, text: str) -> None:
-        self.tell(text)
+        self.on_progress(text)
 
 
 def run_in_process(

@@ -14,15 +14,15 @@ from typing import Any
 import numpy as np
 
 ARRAY = "$array"
-KINDS = "biufU"
-HEAD = 8
+KINDS = "biufU"  # NumPy's codes for booleans, signed and unsigned integers, floats and text
+HEAD = 8  # bytes for the length of the JSON text
 
 
 def pack(values: Mapping[str, Any]) -> bytes:
-    """Raises TypeError, which names the place of what cannot be packed."""
+    """Raises TypeError, which names the path to what cannot be packed."""
     arrays: list[bytes] = []
 
-    def plain(value: Any, place: str) -> Any:
+    def extract_arrays(value: Any, path: str) -> Any:
         if isinstance(value, np.ndarray) and value.dtype.kind in KINDS:
             dtype = value.dtype.newbyteorder("<")
             arrays.append(value.astype(dtype, copy=False).tobytes())
@@ -31,29 +31,30 @@ def pack(values: Mapping[str, Any]) -> bytes:
             return value.item()
         if isinstance(value, Mapping):
             if not all(isinstance(key, str) and key != ARRAY for key in value):
-                raise TypeError(f"{place or 'it'} has a key that is not a string, or is {ARRAY}")
-            return {key: plain(inner, f"{place}.{key}".lstrip(".")) for key, inner in value.items()}
+                raise TypeError(f"{path or 'it'} has a key that is not a string, or is {ARRAY}")
+            return {key: extract_arrays(inner, f"{path}.{key}".lstrip(".")) for key, inner in value.items()}
         if isinstance(value, list | tuple):
-            return [plain(inner, place) for inner in value]
+            return [extract_arrays(inner, path) for inner in value]
         if value is None or isinstance(value, str | int | float):
             return value
-        raise TypeError(f"{place} is a {type(value).__name__}; use JSON values and NumPy arrays of numbers or text")
+        raise TypeError(f"{path} is a {type(value).__name__}; use JSON values and NumPy arrays of numbers or text")
 
-    text = json.dumps(plain(values, ""), separators=(",", ":")).encode()
+    text = json.dumps(extract_arrays(values, ""), separators=(",", ":")).encode()
     return b"".join([len(text).to_bytes(HEAD, "little"), text, *arrays])
 
 
 def unpack(packed: bytes) -> dict[str, Any]:
     """Raises ValueError."""
     start = HEAD + int.from_bytes(packed[:HEAD], "little")
-    end = start
+    text_end = start
 
-    def restored(found: dict[str, Any]) -> Any:
+    # The parser meets the placeholders in the order in which `pack` has appended their values.
+    def restore_array(node: dict[str, Any]) -> Any:
         nonlocal start
-        if ARRAY not in found:
-            return found
-        dtype = np.dtype(str(found[ARRAY][0]))
-        shape = found[ARRAY][1]
+        if ARRAY not in node:
+            return node
+        dtype = np.dtype(str(node[ARRAY][0]))
+        shape = node[ARRAY][1]
         if dtype.kind not in KINDS or min(shape, default=0) < 0:
             raise ValueError("an array is of no known type or shape")
         array = np.frombuffer(packed, dtype, math.prod(shape), start).reshape(shape).copy()
@@ -61,7 +62,7 @@ def unpack(packed: bytes) -> dict[str, Any]:
         return array
 
     try:
-        values = json.loads(packed[HEAD:end], object_hook=restored)
+        values = json.loads(packed[HEAD:text_end], object_hook=restore_array)
     except (TypeError, LookupError, OverflowError, RecursionError, SyntaxError) as error:
         raise ValueError(f"these are no packed values ({error})") from None
     if not isinstance(values, dict) or start != len(packed):
