@@ -30,6 +30,7 @@ from umbel.core.caller import Unfinished, UserTaskWorker
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
+from umbel.core.training_notes import NO_NOTES
 from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
@@ -298,15 +299,16 @@ class CheckedClient(UserTaskWorker):
         planned = trained.planned[0]
         if done < planned and not self._task.accepts_partial and not self.follows:
             raise Unfinished(f"{done} of {planned} steps were done, and the job takes no partial updates")
+        notes = trained.notes.get(0, NO_NOTES)
         reply = TrainingReply(
             done,
             planned,
             trained.gradients[0],
             trained.scalars[0],
-            cut_short=bool(trained.cut_short),
-            columns=trained.columns.get(0, ()),
-            resumed=bool(trained.resumed),
-            closing=bool(trained.closing),
+            cut_short=notes.cut_short,
+            columns=notes.columns,
+            resumed=notes.resumed,
+            closing=notes.closing,
             lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
         )
         return reply, trained.states[0]

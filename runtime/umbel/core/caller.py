@@ -26,6 +26,7 @@ from umbel.aggregation.query import put_vector, vector_of
 from umbel.core import example_dp, proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
+from umbel.core.training_notes import collect_notes
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.sdk import reported_metrics
 from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update
@@ -152,14 +153,9 @@ class UserTaskWorker(ABC):
         trained.planned[index] = progress.planned
         if terms.correction and not trained.gradients[index]:
             trained.uncorrected[index] = terms.uncorrected
-        if progress.partial and not progress.planned:
-            trained.cut_short.add(index)
-        if progress.resumed:
-            trained.resumed.add(index)
-        if progress.closing:
-            trained.closing.add(index)
-        if progress.columns:
-            trained.columns[index] = progress.columns
+        notes = collect_notes(progress)
+        if notes is not None:
+            trained.notes[index] = notes
 
     def forward_remarks(self, silo: str, progress: Progress) -> None:
         """Shows the notices that an adapter or a script has collected during a call."""

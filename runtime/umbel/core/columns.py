@@ -11,11 +11,17 @@ silo: it sends `ranks` in their place.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from umbel.job import FederatedJob
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+from umbel.rounds import reasons
+from umbel.rounds.engine import Engine
 from umbel.sdk.data_names import COLUMNS, ranks
+
+HandleEvent = Callable[[ev.Event], None]  # the coordinator's `handle`
 
 INITIAL: Final = "initialColumns"  # in the saved state: those of the file that the job has started from
 RANKS: Final = "columnRanks"  # in the saved state: in place of `COLUMNS`, under masks or noise
@@ -41,6 +47,27 @@ class Columns:
         self._majority: tuple[str, ...] = ()  # in a pool: the names of the majority, if there is one
         self._majority_lead = 0
         self._reset()
+
+    def check_update(self, event: ev.UpdateArrived, engine: Engine, handle: HandleEvent) -> do.Reject | None:
+        """Returns the refusal of a device's update in another order. Only names of an awaited update are recorded."""
+        is_awaited = engine.check_upload(event.silo, event.epoch, event.round, event.attempt) is None
+        if not is_awaited or self.take(event.silo, event.columns):
+            return None
+        return self._report_conflict(ev.UpdateSpoiled(event.silo, event.round, event.attempt, "OTHER_COLUMNS"), handle)
+
+    def check_evaluation(self, event: ev.EvaluationArrived, engine: Engine, handle: HandleEvent) -> do.Reject | None:
+        """Does for an evaluation what `check_update` does for an update."""
+        if not engine.awaits_evaluation(event.silo) or self.take(event.silo, event.columns):
+            return None
+        return self._report_conflict(ev.Declined(event.silo, event.round, event.attempt, True, "OTHER_COLUMNS"), handle)
+
+    def _report_conflict(self, dropout: ev.UpdateSpoiled | ev.Declined, handle: HandleEvent) -> do.Reject | None:
+        if self._in_pool:
+            handle(dropout)
+            return do.Reject(dropout.silo, "REJECTED", dropout.reason)
+        # This ends the job, so the engine itself refuses the silo's result.
+        handle(ev.CannotContinue(reasons.COLUMNS_DIFFER, CONFLICT))
+        return None
 
     def _reset(self) -> None:
         """Forgets all names but the saved ones."""

@@ -21,7 +21,7 @@ from umbel.aggregation.round import AdmittedUpdate, RoundResult
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.aggregation.strategy import RoundStart, StrategyError, UpdateFacts, weighted
-from umbel.core.columns import CONFLICT, Columns
+from umbel.core.columns import Columns
 from umbel.core.global_model import Accepted, Arrival, GlobalModel
 from umbel.core.host import Host, SavedState, Storage
 from umbel.core.recorder import Recorder
@@ -170,10 +170,8 @@ class Coordinator:
         """
         event = arrival.event
         now = self._host.clock()
-        is_due = arrival.columns and not self.engine.check_upload(event.silo, event.epoch, event.round, event.attempt)
-        if is_due and self._refuses_columns(event.silo, arrival.columns):
-            self.handle(ev.UpdateSpoiled(event.silo, event.round, event.attempt, "OTHER_COLUMNS"))
-            return do.Reject(event.silo, "REJECTED", "OTHER_COLUMNS")
+        if event.columns and (conflict := self.columns.check_update(event, self.engine, self.handle)):
+            return conflict
         # The strategy is asked first, since every update that the engine accepts must enter the sum.
         admitted = self._admit(event)
         if admitted is None:
@@ -193,14 +191,6 @@ class Coordinator:
             else:
                 self._perform(action)
         return refusal
-
-    def _refuses_columns(self, silo: str, names: Sequence[str]) -> bool:
-        """Whether a device's result has to be refused. In a job with silos, a conflict ends the job instead."""
-        conflicts = not self.columns.take(silo, names)
-        in_pool = self._job.spec.pool is not None
-        if conflicts and not in_pool:
-            self.handle(ev.CannotContinue(reasons.COLUMNS_DIFFER, CONFLICT))
-        return conflicts and in_pool
 
     def _admit(self, event: ev.UpdateArrived) -> AdmittedUpdate | None:
         """Asks the strategy for the update's weight in the sum. Returns None if it refuses the update, or raises."""
@@ -222,16 +212,15 @@ class Coordinator:
             self._unsummed = []
             self._host.submit(partial(self._call_strategy, partial(self.model.add, accepted)))
 
-    def take_evaluation(self, event: ev.EvaluationArrived, columns: Sequence[str] = ()) -> do.Reject | None:
+    def take_evaluation(self, event: ev.EvaluationArrived) -> do.Reject | None:
         """Returns None if the evaluation counts."""
         spec = self._job.spec
         min_examples = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
         if not min_examples <= event.examples <= spec.limits.max_examples:
             self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "BAD_EXAMPLES"))
             return do.Reject(event.silo, "REJECTED", "BAD_EXAMPLES")
-        if columns and self.engine.awaits_evaluation(event.silo) and self._refuses_columns(event.silo, columns):
-            self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "OTHER_COLUMNS"))
-            return do.Reject(event.silo, "REJECTED", "OTHER_COLUMNS")
+        if event.columns and (conflict := self.columns.check_evaluation(event, self.engine, self.handle)):
+            return conflict
         refusal = None
         for action in self.engine.handle(event, self._host.clock()):
             if isinstance(action, do.Reject):

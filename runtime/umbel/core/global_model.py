@@ -43,10 +43,14 @@ MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights
 
 @dataclass(slots=True)
 class Arrival:
-    """A reply that has passed the checks. ``buffer_values``: its floating-point buffers are values; older clients send
-    differences. ``errors``: what `codecs.decode` has returned. ``batch``: the array of which ``reply`` is a row, if
-    there is one; its rows arrive in their order. ``spooled``: the reply if it is in the spool; then ``reply`` is
-    empty. ``columns``: the names of the model's inputs, if the silo has sent them."""
+    """A reply that has passed the checks.
+
+    Attributes:
+        buffer_values: Its floating-point buffers are values. Older clients send differences.
+        errors: What `codecs.decode` has returned.
+        batch: The array of which ``reply`` is a row, if there is one. Its rows arrive in their order.
+        spooled: The reply, if it is in the spool. Then ``reply`` is empty.
+    """
 
     event: UpdateArrived
     reply: Bytes
@@ -54,7 +58,6 @@ class Arrival:
     errors: float = 0.0
     batch: Bytes | None = None
     spooled: SpooledUpdate | None = None
-    columns: Sequence[str] = ()
 
     def erase(self) -> None:
         """Destroys a reply that does not count."""

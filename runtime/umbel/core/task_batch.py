@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from umbel.aggregation.query import Query
 from umbel.common.failure import Failure
 from umbel.core.silo_state import State
+from umbel.core.training_notes import TrainingNotes
 from umbel.privacy.noise import Noise
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout, Tensor
@@ -145,11 +146,9 @@ class TrainedBatch:
     sends with its update. ``gradients`` says whether its row holds gradients and not a model. ``states`` is what it
     keeps if its update is committed.
 
-    ``failed`` says, by row, why a client has no update. ``cut_short`` has the rows whose training the deadline ended,
-    and whose planned number of steps is unknown. ``uncorrected`` names, by row, the tensors to whose gradients the
-    training has not added `TaskBatch.correction`. ``remarks`` are for the person who runs a simulation.
-    ``columns`` names, by row, the model's inputs, if they came from a DataFrame. ``resumed`` has the rows whose script
-    has resumed from a checkpoint, and ``closing`` those whose script has sent its weights after its loop.
+    The dicts have only the rows to which they apply. ``failed`` says why a client has no update. ``uncorrected`` names
+    the tensors to whose gradients the training has not added `TaskBatch.correction`. ``notes`` go to the server with
+    the update. ``remarks`` are for the person who runs a simulation.
     """
 
     models: Bytes
@@ -161,11 +160,8 @@ class TrainedBatch:
     failed: dict[int, FailedCall] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     replies: Bytes | None = None
-    cut_short: set[int] = field(default_factory=set)
-    resumed: set[int] = field(default_factory=set)
-    closing: set[int] = field(default_factory=set)
     uncorrected: dict[int, set[str]] = field(default_factory=dict)
-    columns: dict[int, Sequence[str]] = field(default_factory=dict)
+    notes: dict[int, TrainingNotes] = field(default_factory=dict)
 
     @classmethod
     def before(cls, batch: TaskBatch, models: Bytes) -> TrainedBatch:
@@ -175,12 +171,12 @@ class TrainedBatch:
 
 
 class Measurement(NamedTuple):
-    """The result of one client's evaluation. ``columns``: as in `TrainedBatch`."""
+    """The result of one client's evaluation. ``columns``: as in `TrainingNotes`."""
 
     examples: int
     metrics: Mapping[str, float]
     remarks: Sequence[str] = ()
-    columns: Sequence[str] = ()
+    columns: tuple[str, ...] = ()
 
 
 def copies(model: Bytes, count: int, layout: Layout) -> Bytes:

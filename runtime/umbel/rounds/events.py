@@ -83,6 +83,7 @@ class UpdateArrived:
     resumed: bool = False
     closing: bool = False
     lost_rounds: int = 0
+    columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
 
     @property
     def partial(self) -> bool:
@@ -124,6 +125,7 @@ class EvaluationArrived:
     attempt: int
     examples: int
     metrics: Mapping[str, float]
+    columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
 
 
 @value

@@ -167,8 +167,8 @@ class EngineDriver:
             await to_the_end(asyncio.wrap_future(self._submitted))
         return _ack(refusal)
 
-    def take_evaluation(self, event: ev.EvaluationArrived, columns: tuple[str, ...]) -> pb.Ack:
-        refusal = self.coordinator.take_evaluation(event, columns)
+    def take_evaluation(self, event: ev.EvaluationArrived) -> pb.Ack:
+        refusal = self.coordinator.take_evaluation(event)
         self._after_event()
         return _ack(refusal)
 

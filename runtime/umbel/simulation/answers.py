@@ -9,6 +9,7 @@ from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, Measurement
+from umbel.core.training_notes import NO_NOTES
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import SESSION
@@ -70,6 +71,7 @@ class AnswerHandler:
         done = trained.done[place]
         planned = trained.planned[place]
         gradients = trained.gradients[place]
+        notes = trained.notes.get(place, NO_NOTES)
         event = ev.UpdateArrived(
             silo,
             EPOCH,
@@ -80,13 +82,13 @@ class AnswerHandler:
             gradients,
             examined.norm,
             scalars,
-            place in trained.cut_short,
-            place in trained.resumed,
-            place in trained.closing,
+            notes.cut_short,
+            notes.resumed,
+            notes.closing,
+            columns=notes.columns,
         )
         self.arriving = trained.states[place]
-        columns = trained.columns.get(place, ())
-        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies, None, columns)
+        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies)
         refusal = self._coordinator.take_update(arrival)
         if refusal:
             self._refused(silo, "update", refusal.reason)
@@ -104,8 +106,8 @@ class AnswerHandler:
             too_small = FailedCall(too_few_for_results(self._min_examples))
             self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, too_small)))
             return None
-        event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
-        refusal = self._coordinator.take_evaluation(event, found.columns)
+        event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics, found.columns)
+        refusal = self._coordinator.take_evaluation(event)
         if refusal:
             self._refused(silo, "evaluation", refusal.reason)
             return None

@@ -16,6 +16,7 @@ import numpy as np
 from umbel.aggregation.checks import ValueCheck
 from umbel.core.silo_state import from_bytes, to_bytes
 from umbel.core.task_batch import Bytes, FailedCall, TaskBatch, TrainedBatch
+from umbel.core.training_notes import NO_NOTES, TrainingNotes
 from umbel.simulation.network import ReceivedReplies
 from umbel.simulation.population.devices import Participation
 from umbel.tensors.layout import Array
@@ -150,12 +151,13 @@ class PendingTasks:
 def _answer_to_json(received: ReceivedReplies, row: int) -> dict[str, Any]:
     trained = received.trained
     examined = received.examined[row]
+    notes = trained.notes.get(row, NO_NOTES)
     return {
         "steps": [trained.done[row], trained.planned[row]],
         "scalars": dict(trained.scalars[row]),
         "gradients": trained.gradients[row],
-        "cutShort": row in trained.cut_short,
-        "columns": trained.columns.get(row, ()),
+        "cutShort": notes.cut_short,
+        "columns": notes.columns,
         "failure": trained.failed[row].message if row in trained.failed else None,
         "norm": examined.norm,
         "fault": examined.fault,
@@ -170,6 +172,5 @@ def _answer_from_json(work: TaskBatch, data: Mapping[str, Any], arrays: Mapping[
     state = from_bytes(arrays[f"state/{silo}"].tobytes())
     trained = TrainedBatch(replies, [done], [planned], [data["scalars"]], [data["gradients"]], [state])
     trained.failed = {} if data["failure"] is None else {0: FailedCall(data["failure"])}
-    trained.cut_short = {0} if data["cutShort"] else set()
-    trained.columns = {0: data.get("columns", ())}
+    trained.notes = {0: TrainingNotes(cut_short=data["cutShort"], columns=tuple(data.get("columns", ())))}
     return ReceivedReplies(work, trained, replies, [ValueCheck(data["norm"], data["fault"])], [data["codecErrors"]])

@@ -104,7 +104,8 @@ class FederationService:
     async def put_evaluation(self, silo: str, report: pb.Evaluation) -> pb.Ack:
         self._members.check(silo, report.job_uid, "PutEvaluation")
         self._traffic.requests["PutEvaluation", "OK"] += 1
+        metrics = metrics_of(report, self._metrics)
         event = ev.EvaluationArrived(
-            silo, report.epoch, report.round, report.attempt, report.num_examples, metrics_of(report, self._metrics)
+            silo, report.epoch, report.round, report.attempt, report.num_examples, metrics, tuple(report.columns)
         )
-        return self._driver.take_evaluation(event, tuple(report.columns))
+        return self._driver.take_evaluation(event)

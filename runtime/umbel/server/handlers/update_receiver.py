@@ -161,8 +161,7 @@ class UpdateReceiver:
             self._traffic.residences.append(self._clock() - update.since)
 
         event = _arrived(upload.silo, header, examined.norm)
-        columns = tuple(header.columns)
-        arrival = Arrival(event, update.buffer, header.buffer_values, errors, spooled=spooled, columns=columns)
+        arrival = Arrival(event, update.buffer, header.buffer_values, errors, spooled=spooled)
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
@@ -187,8 +186,9 @@ class UpdateReceiver:
             resumed=header.resumed,
             closing=header.closing,
             lost_rounds=header.lost_rounds,
+            columns=tuple(header.columns),
         )
-        arrival = Arrival(event, update.buffer, columns=tuple(header.columns))
+        arrival = Arrival(event, update.buffer)
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
@@ -220,6 +220,7 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         resumed=header.resumed,
         closing=header.closing,
         lost_rounds=header.lost_rounds,
+        columns=tuple(header.columns),
         gradients=header.gradients,
         norm=norm,
         scalars=dict(header.scalars),

@@ -1,0 +1,31 @@
+"""What single features report about a training, beside its update.
+
+The participant and the algorithms pass these notes on unread. A real silo puts them into its update's header, and a
+simulation straight into the event `UpdateArrived`.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from umbel.sdk.steps import Progress
+
+
+class TrainingNotes(NamedTuple):
+    """The notes on one client's training."""
+
+    cut_short: bool = False  # the deadline has ended a training whose planned number of steps is unknown
+    resumed: bool = False  # a script has resumed from a checkpoint
+    closing: bool = False  # a script has sent its weights after its loop; see `umbel.rounds.scripts`
+    columns: tuple[str, ...] = ()  # the model's inputs, if they came from a DataFrame; see `umbel.core.columns`
+
+
+NO_NOTES = TrainingNotes()
+
+
+def collect_notes(progress: Progress) -> TrainingNotes | None:
+    """Returns None if there is nothing to report, which spares a simulation an object for most of its clients."""
+    cut_short = progress.partial and not progress.planned
+    if cut_short or progress.resumed or progress.closing or progress.columns:
+        return TrainingNotes(cut_short, progress.resumed, progress.closing, progress.columns)
+    return None
