@@ -196,7 +196,7 @@ class CloseEvaluation:
     """The action to compute the metrics that may be released, and answer with `Evaluated`.
 
     ``silos``: how many have evaluated. ``missing``: how many should have and did not, for any reason. ``comparison``:
-    how the silos relate to those that the best model was measured on; `umbel.core.best.better` reads it.
+    how the silos relate to those that the best model was measured on; `umbel.core.best.describe_if_best` reads it.
     """
 
     round: int

@@ -134,28 +134,27 @@ class Attempt(TrainingTask):
 
     # ---- what the members do
 
-    def call_up(self, silo: str, examples: int, terms: RoundSettings, now: float) -> None:
+    def start_standby(self, silo: str, examples: int, settings: RoundSettings, now: float) -> None:
         """Add a standby to the cohort, with a deadline of its own."""
-        deadline = now + terms.timeout
-        task = TrainingTask(self.round, self.number, deadline, deadline - terms.grace, timeout=terms.timeout)
+        deadline = now + settings.timeout
+        task = TrainingTask(self.round, self.number, deadline, deadline - settings.grace, timeout=settings.timeout)
         self.own_tasks[silo] = task
-        bisect.insort(
-            self.other_tasks, task, key=attrgetter("deadline")
-        )  # the last one, unless the timeout was lowered
+        # Its deadline is the latest one, unless the timeout was lowered.
+        bisect.insort(self.other_tasks, task, key=attrgetter("deadline"))
         self.cohort[silo] = CohortMember(examples)
         self.training[silo] = self.cohort[silo]
         self.awaited_examples += examples
         self.replaced += 1
 
-    def giver(self, silo: str) -> TrainingTask:
+    def get_task(self, silo: str) -> TrainingTask:
         """Returns a member's task: that of this attempt, or its own."""
         return self.own_tasks.get(silo, self)
 
-    def doing(self, task: TrainingTask) -> list[str]:
+    def list_members_on(self, task: TrainingTask) -> list[str]:
         """Returns the awaited members that do a task."""
-        return [silo for silo in self.training if self.giver(silo) is task]
+        return [silo for silo in self.training if self.get_task(silo) is task]
 
-    def verdict_on(self, silo: str) -> tuple[str, str] | None:
+    def check_upload(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer an upload of ``silo`` with, or None if its update is still awaited."""
         member = self.cohort.get(silo)
         if member is None:
@@ -192,7 +191,7 @@ class Attempt(TrainingTask):
     # ---- how the attempt ends
 
     def verdict(
-        self, terms: RoundSettings, now: float, all_gone_at: float | None, membership: Membership
+        self, settings: RoundSettings, now: float, all_gone_at: float | None, membership: Membership
     ) -> Verdict | None:
         """Decide how the attempt ends; None: it goes on.
 
@@ -200,39 +199,40 @@ class Attempt(TrainingTask):
         member is gone, or all of them together could not make up the quorum. ``all_gone_at``: when the last awaited
         member counts as gone; None while one is connected.
         """
-        enough = self.accepted >= self.quorum and self.accepted_examples >= terms.min_examples
+        enough = self.accepted >= self.quorum and self.accepted_examples >= settings.min_examples
         if enough and self.accepted >= self.goal:
             return Verdict(True, "", False)
         if now >= self.deadline:
-            reason = "" if enough else self._shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
+            reason = "" if enough else self._name_shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
             return Verdict(enough, reason, True)
         if all_gone_at is not None and all_gone_at <= now:
             if enough:
                 return Verdict(True, "", False)
-            if self._needs_absent_members(terms, membership):
+            if self._needs_absent_members(settings, membership):
                 return None
-            return Verdict(False, self._shortage(self.accepted, reasons.QUORUM_LOST), False)
+            return Verdict(False, self._name_shortage(self.accepted, reasons.QUORUM_LOST), False)
         if self.ended and self.training:  # the others' scripts may still end, or fail
             return None
-        most = self.accepted + len(self.training)
-        if most < self.quorum or self.accepted_examples + self.awaited_examples < terms.min_examples:
-            return Verdict(False, self._shortage(most, reasons.QUORUM_LOST), False)
+        reachable = self.accepted + len(self.training)
+        if reachable < self.quorum or self.accepted_examples + self.awaited_examples < settings.min_examples:
+            return Verdict(False, self._name_shortage(reachable, reasons.QUORUM_LOST), False)
         return None
 
-    def _needs_absent_members(self, terms: RoundSettings, membership: Membership) -> bool:
+    def _needs_absent_members(self, settings: RoundSettings, membership: Membership) -> bool:
         """Whether the absent members would make up the quorum, and a new attempt could not replace them by others."""
 
         def complete_quorum(examples: list[int]) -> bool:
-            enough_examples = self.accepted_examples + sum(examples) >= terms.min_examples
+            enough_examples = self.accepted_examples + sum(examples) >= settings.min_examples
             return self.accepted + len(examples) >= self.quorum and enough_examples
 
         returning = [member.examples for silo, member in self.training.items() if membership.may_return(silo)]
         if not complete_quorum(returning):
             return False
-        return not complete_quorum([count for silo, count in membership.available().items() if silo not in self.cohort])
+        uninvited = [examples for silo, examples in membership.available().items() if silo not in self.cohort]
+        return not complete_quorum(uninvited)
 
     def failed_by_ineligibility(
-        self, terms: RoundSettings, *, deadline: bool, connected: Callable[[str], bool]
+        self, settings: RoundSettings, *, deadline: bool, connected: Callable[[str], bool]
     ) -> bool:
         """Whether the quorum was missed only because silos were not eligible, so that the job is not at fault.
 
@@ -246,7 +246,7 @@ class Attempt(TrainingTask):
         coming = [] if deadline else [member for silo, member in self.training.items() if connected(silo)]
         members = self.accepted + len(ineligible) + len(coming)
         examples = self.accepted_examples + sum(member.examples for member in (*ineligible, *coming))
-        return bool(ineligible) and members >= self.quorum and examples >= terms.min_examples
+        return bool(ineligible) and members >= self.quorum and examples >= settings.min_examples
 
     def failed_by_budgets(self) -> bool:
         """Whether so many silos have spent their privacy budget that the others cannot make up the quorum."""
@@ -257,10 +257,11 @@ class Attempt(TrainingTask):
         accepted = (MemberProgress.FULL, MemberProgress.PARTIAL)
         return frozenset(silo for silo, member in self.cohort.items() if member.progress in accepted)
 
-    def _shortage(self, members: int, too_few_members: str) -> str:
+    def _name_shortage(self, members: int, too_few_members: str) -> str:
+        """Returns the reason for an abandoned attempt. If it has enough members, it must lack examples."""
         return too_few_members if members < self.quorum else reasons.TOO_FEW_EXAMPLES
 
-    def wakes(self, all_gone_at: float | None) -> list[float]:
+    def list_wake_times(self, all_gone_at: float | None) -> list[float]:
         """Returns the times at which the verdict may change, or the wrap-up is due, without an event."""
         moments = [task.overdue_at for task in (self, *self.other_tasks[:1])]
         moments += [task.wrap_up_at for task in self.next_to_wrap_up()]
@@ -291,29 +292,30 @@ class Attempt(TrainingTask):
 
 
 def new_attempt(
-    terms: RoundSettings,
+    settings: RoundSettings,
     round: int,
     number: int,
     goal: int,
     cohort: Mapping[str, int],
     now: float,
-    before: Attempt | None = None,
+    previous: Attempt | None = None,
 ) -> Attempt:
-    """``cohort``: the number of examples of each invited member. ``before``: the last attempt, if its members go on."""
-    deadline = now + terms.timeout
+    """``cohort``: the examples of each invited member. ``previous``: the last attempt, if it has left stragglers."""
+    deadline = now + settings.timeout
     participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
-    if before is not None:
-        participants |= {silo: CohortMember(member.examples) for silo, member in before.training.items()}
-    attempt = Attempt(round, number, deadline, deadline - terms.grace, goal, terms.quorum, participants)
-    attempt.timeout = terms.timeout
-    if before is not None:
-        attempt.own_tasks = {silo: before.giver(silo) for silo in before.training}
+    if previous is not None:
+        participants |= {silo: CohortMember(member.examples) for silo, member in previous.training.items()}
+    attempt = Attempt(round, number, deadline, deadline - settings.grace, goal, settings.quorum, participants)
+    attempt.timeout = settings.timeout
+    if previous is not None:
+        attempt.own_tasks = {silo: previous.get_task(silo) for silo in previous.training}
+        # Members that were invited together share one task, which is listed once.
         attempt.other_tasks = sorted(dict.fromkeys(attempt.own_tasks.values()), key=lambda task: task.deadline)
         for task in attempt.other_tasks:
-            task.paused += now - before.closed_at
+            task.paused += now - previous.closed_at
         # Otherwise each attempt would keep all before it in memory.
-        before.own_tasks = {}
-        before.other_tasks = []
+        previous.own_tasks = {}
+        previous.other_tasks = []
     return attempt
 
 
@@ -327,25 +329,31 @@ class PartialWork(Protocol):
     def rescale_cap(self) -> float: ...
 
 
-def scale_of_update(terms: PartialWork, event: UpdateArrived, round: int) -> float | None:
+def scale_of_update(settings: PartialWork, event: UpdateArrived, round: int) -> float | None:
     """Returns the factor for an update's trained components; None if the job refuses partial work.
 
     ``round``: the one that the update enters. If that is s rounds after the one that the member trained for, the factor
     is 1/√(1 + s) of what it would be (FedBuff: Nguyen 2022, arXiv 2106.06639).
+    Under Rescale, 4 of 6 steps that arrive three rounds late get 6/4 × 1/√4 = 0.75.
     """
-    part = _scale_of_partial(terms, event) if event.partial else 1.0
-    return part if part is None or event.round >= round else part / math.sqrt(1 + round - event.round)
+    scale = _scale_of_partial(settings, event) if event.partial else 1.0
+    if scale is None or event.round >= round:
+        return scale
+    staleness = round - event.round
+    return scale / math.sqrt(1 + staleness)
 
 
-def _scale_of_partial(terms: PartialWork, event: UpdateArrived) -> float | None:
+def _scale_of_partial(settings: PartialWork, event: UpdateArrived) -> float | None:
     """Under Rescale, a partial update is multiplied by planned/done steps, at most by rescaleCap.
 
     Gradients, and updates that do not say how many steps were planned, are taken as they are.
     """
-    if event.gradients or terms.partial_updates == "AsIs":
+    if event.gradients or settings.partial_updates == "AsIs":
         return 1.0
-    if terms.partial_updates == "Refuse":
+    if settings.partial_updates == "Refuse":
         return None
     if event.steps_planned <= 0:
         return 1.0
-    return min(event.steps_planned / event.steps_done, terms.rescale_cap) if event.steps_done > 0 else terms.rescale_cap
+    if event.steps_done <= 0:
+        return settings.rescale_cap
+    return min(event.steps_planned / event.steps_done, settings.rescale_cap)

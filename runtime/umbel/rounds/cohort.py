@@ -13,32 +13,37 @@ from umbel.rounds.attempt import Attempt
 from umbel.rounds.members.selection import invitations
 from umbel.rounds.state import State
 
-BUFFERED_SHARE = 2  # in buffered mode, so many times as many members train as a round needs
+CONCURRENCY_FACTOR = 2  # in buffered mode, so many times as many members train as a round needs
 
 
 def select_cohort(state: State, goal: int, round: int, attempt: int) -> tuple[dict[str, int], dict[str, int]]:
-    """Returns the members that get a task now, and the standbys, each with the number of its examples."""
-    if state.bound:
-        return {silo: examples for silo, examples in state.membership.available().items() if silo in state.bound}, {}
-    terms = state.terms
-    (available, _) = state.membership.available_totals()
-    busy = state.going_on()
-    if terms.over_selection is None:
-        wanted = BUFFERED_SHARE * goal if terms.buffered else goal
-        count = invitations(wanted, state.saved.returns.estimate, available)
+    """Returns the members that get a task now, and the standbys, each with the number of its examples.
+
+    In buffered mode with a goal of 10 and an over-selection of 2, 20 members train at a time. If 8 stragglers still do,
+    12 start now, and 9 stand by to replace the first 9 that finish.
+    """
+    if state.required_cohort:
+        candidates = state.membership.available()
+        return {silo: examples for silo, examples in candidates.items() if silo in state.required_cohort}, {}
+    settings = state.settings
+    available, _ = state.membership.available_totals()
+    busy = state.get_stragglers()
+    if settings.over_selection is None:
+        wanted = CONCURRENCY_FACTOR * goal if settings.buffered else goal
+        concurrency = invitations(wanted, state.saved.returns.estimate, available)
     else:
-        count = min(math.ceil(goal * terms.over_selection), available)
-    starting = max(0, count - len(busy))
+        concurrency = min(math.ceil(goal * settings.over_selection), available)
+    starting = max(0, concurrency - len(busy))
     # The next round replaces the last member. Without over-selection, nobody trains ahead for a later round.
-    spare = min(goal - 1, available - count) if terms.buffered and count > goal else 0
+    standbys = min(goal - 1, available - concurrency) if settings.buffered and concurrency > goal else 0
     selected = state.membership.select_cohort(
-        starting + spare, busy, by_examples=terms.by_examples, seed=terms.seed, round=round, attempt=attempt
+        starting + standbys, busy, by_examples=settings.by_examples, seed=settings.seed, round=round, attempt=attempt
     )
     if len(selected) + len(busy) <= goal:
         return selected, {}
     # Among equally fast members, those that are asked first count. That must not depend on their names.
     order = list(selected.items())
-    random.Random(f"{terms.seed}/{round}/{attempt}/order").shuffle(order)
+    random.Random(f"{settings.seed}/{round}/{attempt}/order").shuffle(order)
     return dict(order[:starting]), dict(order[starting:])
 
 
@@ -49,5 +54,5 @@ def replace_finished(state: State, attempt: Attempt) -> None:
     while attempt.standby and attempt.replaced < len(attempt.cohort) - len(attempt.training):
         silo, examples = attempt.standby.popitem()
         if state.membership.is_available(silo):
-            attempt.call_up(silo, examples, state.terms, state.now)
+            attempt.start_standby(silo, examples, state.settings, state.now)
             state.send_training(silo, attempt)

@@ -31,8 +31,12 @@ class SiloSet:
         """Stands for ``count`` of these silos, where masks hide which they are."""
         return cls(cls.of([*silos, f"#{count}"]).digest, count)
 
-    def against(self, reference: SiloSet, members: int) -> Comparison:
-        """``members``: how many should evaluate. All of them are a new reference also after one was removed."""
+    def compare_with(self, reference: SiloSet, members: int) -> Comparison:
+        """Returns Same, Wider if this set becomes the new reference, or Other if its metrics cannot be compared.
+
+        ``members``: how many should evaluate. All of them are a new reference also after one was removed.
+        """
+        # Before the first evaluation, the reference is empty.
         if reference in (self, SiloSet()):
             return "Same"
         return "Wider" if self.size > reference.size or self.size >= members else "Other"

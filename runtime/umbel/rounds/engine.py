@@ -52,7 +52,8 @@ class Engine:
         masked: bool = False,
     ) -> None:
         self.epoch = epoch
-        self._wake: tuple[float | None] | None = (now,)  # None: it has to be computed again
+        # The cache of `wake_at`, or None if it is out of date. The tuple is there since that time may be None too.
+        self._wake: tuple[float | None] | None = (now,)
         self._state = State(job, epoch, snapshot, members, now, masked)
         self._saved_seconds = self._state.saved.active_seconds
 
@@ -64,7 +65,7 @@ class Engine:
         handlers.handle(state, event)
         transitions.advance(state)
         state.actions += state.membership.take_dismissed()
-        self._save()
+        self._request_save_if_due()
         self._wake = None
         return state.actions
 
@@ -77,11 +78,11 @@ class Engine:
 
     def _pass_time(self, now: float) -> None:
         state = self._state
-        if not state.terms.suspended and not state.saved.outcome:
+        if not state.settings.suspended and not state.saved.outcome:
             state.saved.active_seconds += now - state.now
         state.now = now
 
-    def _save(self) -> None:
+    def _request_save_if_due(self) -> None:
         """Ask the caller to save the state if that is due. `Release` and `Finish` save it anyway.
 
         While a commit is pending nothing is saved, because the older state would overwrite the commit's checkpoint.
@@ -100,7 +101,7 @@ class Engine:
     def _next_wake(self) -> float | None:
         state = self._state
         wake = transitions.next_wake(self._state)
-        if state.saved.outcome or state.terms.suspended or state.phase is Phase.CLOSING:
+        if state.saved.outcome or state.settings.suspended or state.phase is Phase.CLOSING:
             return wake
         save_at = state.now + UNSAVED_SECONDS - (state.saved.active_seconds - self._saved_seconds)
         return min(save_at, wake) if wake is not None else save_at
@@ -114,7 +115,7 @@ class Engine:
     @property
     def least_quorum(self) -> int:
         """The quorum below which no `TermsChanged` can go."""
-        return self._state.terms.least_quorum
+        return self._state.settings.least_quorum
 
     @property
     def trainers(self) -> int:
@@ -123,17 +124,17 @@ class Engine:
 
     @property
     def total(self) -> int:
-        return self._state.terms.total
+        return self._state.settings.total
 
     @property
     def timeout(self) -> float:
-        """The round's, as edited."""
-        return self._state.terms.timeout
+        """The timeout of a round, including edits while the job runs."""
+        return self._state.settings.timeout
 
     @property
     def patience(self) -> float:
         """See `umbel.common.patience.patience_seconds`."""
-        return self._state.terms.patience
+        return self._state.settings.patience
 
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)
@@ -144,7 +145,7 @@ class Engine:
 
     def check_upload(self, silo: str, epoch: int, round: int, attempt: int) -> tuple[str, str] | None:
         """Returns None if an upload that is about to start can count, or else the (code, reason) to answer with."""
-        return handlers.verdict_on_upload(self._state, silo, epoch, round, attempt)
+        return handlers.check_upload(self._state, silo, epoch, round, attempt)
 
     def awaits_evaluation(self, silo: str) -> bool:
         evaluation = self._state.evaluation
@@ -153,7 +154,7 @@ class Engine:
     def scale_of(self, event: ev.UpdateArrived) -> float:
         """Returns the factor for the trained components of this update, if the engine accepts it."""
         attempt = self._state.attempt
-        return scale_of_update(self._state.terms, event, attempt.round if attempt else event.round) or 1.0
+        return scale_of_update(self._state.settings, event, attempt.round if attempt else event.round) or 1.0
 
     def is_early(self, event: ev.UpdateArrived) -> bool:
         """Whether an update can count, but only in the next round. The caller keeps it until that is open."""
@@ -161,12 +162,12 @@ class Engine:
 
     def still_training(self) -> Collection[str]:
         """Returns the members that train although no round is open. There are some in buffered mode only."""
-        return self._state.going_on()
+        return self._state.get_stragglers()
 
     def earlier_models(self) -> set[int]:
         """Returns the versions of the model with which `still_training` members began."""
         attempt = self._state.attempt
-        return {attempt.giver(silo).round - 1 for silo in self.still_training()} if attempt else set()
+        return {attempt.get_task(silo).round - 1 for silo in self.still_training()} if attempt else set()
 
     def snapshot(self) -> dict[str, Any]:
         """Returns what must survive a restart, ready for JSON. While a commit is pending, save `snapshot_after_commit`
@@ -180,40 +181,42 @@ class Engine:
             raise RuntimeError("no commit is pending")
         return state.saved.after_commit(state.attempt.number, state.attempt.planned, state.outcomes).to_json()
 
-    def interlude(self) -> dict[str, Any]:
-        """Returns what a simulation saves beside `snapshot_after_commit`, ready for JSON."""
-        return _interlude_of(self._state)
+    def export_transient_state(self) -> dict[str, Any]:
+        """Returns what a server forgets in a restart, ready for JSON. A simulation saves it beside
+        `snapshot_after_commit`, so that it resumes to the same bits."""
+        return _export_transient_state(self._state)
 
-    def restore_interlude(self, data: Mapping[str, Any]) -> None:
-        _restore_interlude(self._state, data)
+    def restore_transient_state(self, data: Mapping[str, Any]) -> None:
+        _restore_transient_state(self._state, data)
 
     def view(self, now: float) -> View:
         return view_of(self._state, now)
 
 
-def _interlude_of(state: State) -> dict[str, Any]:
-    """Call it while a commit is pending. ``training`` has the members that go on in buffered mode, with their tasks."""
+def _export_transient_state(state: State) -> dict[str, Any]:
+    """Call it while a commit is pending. ``training`` has the stragglers of buffered mode, with their tasks."""
     attempt = state.attempt
     training = []
     assert attempt is not None
-    for silo, member in state.going_on().items():
-        task = attempt.giver(silo)
-        terms = [task.round, task.number, task.deadline, task.wrap_up_at, task.wrapped_up, task.paused]
-        training.append([silo, member.examples, terms])
+    for silo, member in state.get_stragglers().items():
+        task = attempt.get_task(silo)
+        task_fields = [task.round, task.number, task.deadline, task.wrap_up_at, task.wrapped_up, task.paused]
+        training.append([silo, member.examples, task_fields])
     return {"atTarget": sorted(state.at_target), "training": training}
 
 
-def _restore_interlude(state: State, data: Mapping[str, Any]) -> None:
+def _restore_transient_state(state: State, data: Mapping[str, Any]) -> None:
     """Call it on a new engine that has the snapshot of that commit."""
     state.at_target = set(data["atTarget"])
     state.evaluate_at_once = True
+    # This stands in for the committed attempt. It only hands its stragglers to the next one, so it needs no quorum.
     cohort = {silo: CohortMember(examples) for silo, examples, _ in data["training"]}
     attempt = Attempt(state.saved.committed, state.saved.committed_attempt, state.now, state.now, 0, 0, cohort)
     attempt.closed_at = state.now
     attempt.continues = bool(cohort)
     tasks: dict[tuple[Any, ...], TrainingTask] = {}  # members that were invited together share one
-    for silo, _, terms in data["training"]:
-        *timing, wrapped_up, paused = terms
+    for silo, _, task_fields in data["training"]:
+        *timing, wrapped_up, paused = task_fields
         task = TrainingTask(*timing, wrapped_up=wrapped_up, paused=paused)
-        attempt.own_tasks[silo] = tasks.setdefault(tuple(terms), task)
+        attempt.own_tasks[silo] = tasks.setdefault(tuple(task_fields), task)
     state.attempt = attempt

@@ -18,8 +18,8 @@ class EvaluationAttempt:
     """One attempt to evaluate a model.
 
     Each invited member is in exactly one of ``awaited``, ``counted``, ``tested`` and ``declined``. ``tested`` has the
-    ``test_silos`` that have answered, from which no conclusion is drawn. ``unnamed``: under secure aggregation, the
-    number of silos behind each metric that only some have. Nobody knows which they are.
+    ``test_silos`` that have answered, from which no conclusion is drawn. ``anonymous_counts``: under secure
+    aggregation, the number of silos that report each metric that only some have. Nobody knows which they are.
     """
 
     round: int
@@ -28,7 +28,7 @@ class EvaluationAttempt:
     awaited: set[str]
     counted: set[str] = field(default_factory=set)
     declined: set[str] = field(default_factory=set)
-    unnamed: dict[str, int] = field(default_factory=dict)
+    anonymous_counts: dict[str, int] = field(default_factory=dict)
     test_silos: frozenset[str] = frozenset()
     tested: set[str] = field(default_factory=set)
     timeout: float = math.inf  # the one from which the deadline was computed
@@ -41,7 +41,7 @@ class EvaluationAttempt:
     def invited(self) -> int:
         return len(self.awaited) + len(self.counted) + len(self.tested) + len(self.declined)
 
-    def verdict_on(self, silo: str) -> tuple[str, str] | None:
+    def check_upload(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer metrics of ``silo`` with, or None if they are still awaited."""
         if silo in self.awaited:
             return None
@@ -59,12 +59,12 @@ class EvaluationAttempt:
             if math.isfinite(value) or (isinstance(value, Pooled) and value.cells):
                 self._reporters.setdefault(name, set()).add(silo)
 
-    def unmasked(self, silos: frozenset[str], reporters: Mapping[str, int]) -> None:
+    def restrict_to_unmasked(self, silos: frozenset[str], reporters: Mapping[str, int]) -> None:
         """Under secure aggregation, only the silos in the secure sum count."""
         self.declined |= self.counted - silos
         self.counted &= silos
-        self.unnamed = {name: count for name, count in reporters.items() if count < len(silos)}
-        self._reporters = {name: set() for name in self.unnamed}
+        self.anonymous_counts = {name: count for name, count in reporters.items() if count < len(silos)}
+        self._reporters = {name: set() for name in self.anonymous_counts}
 
     def reporters(self, metric: str) -> set[str]:
         """Returns the silos known to be behind a metric. One that no silo names is derived from what all have sent."""

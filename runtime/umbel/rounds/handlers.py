@@ -18,9 +18,9 @@ from umbel.rounds.state import STARTING_SECONDS, Phase, State
 def handle(state: State, event: ev.Event) -> None:
     match event:
         case ev.UpdateArrived():  # the most frequent one
-            _update_arrived(state, event)
+            _on_update_arrived(state, event)
         case ev.Joined():
-            _joined(state, event)
+            _on_joined(state, event)
         case ev.Loading():
             state.membership.begin_loading(event.silo, state.now)
         case ev.ClientFailed():
@@ -30,7 +30,7 @@ def handle(state: State, event: ev.Event) -> None:
         case ev.Left():
             state.membership.leave(event.silo, event.session, state.now)
         case ev.MembersChanged():
-            _members_changed(state, event.silos)
+            _on_members_changed(state, event.silos)
         case ev.QueuedChanged():
             state.membership.set_queued(event.silos, state.now)
         case ev.StartingChanged():
@@ -38,37 +38,37 @@ def handle(state: State, event: ev.Event) -> None:
         case ev.PreflightChanged():
             state.preflight = event
         case ev.UpdateSpoiled():
-            _update_spoiled(state, event)
+            _on_update_spoiled(state, event)
         case ev.Declined():
-            _declined(state, event)
+            _on_declined(state, event)
         case ev.EvaluationArrived():
-            _evaluation_arrived(state, event)
+            _on_evaluation_arrived(state, event)
         case ev.Unmasked() | ev.UnmaskFailed() | ev.EvaluationUnmasked():
-            _unmasked(state, event)
+            _on_unmasked(state, event)
         case ev.CohortBound():
-            _cohort_bound(state, event.silos)
+            _on_cohort_bound(state, event.silos)
         case ev.Committed():
-            _committed(state, event)
+            _on_committed(state, event)
         case ev.CommitFailed():
-            _commit_failed(state, event)
+            _on_commit_failed(state, event)
         case ev.Evaluated():
-            _evaluated(state, event)
+            _on_evaluated(state, event)
         case ev.CannotContinue():
             state.end = state.end or do.Finish("Failed", event.reason, event.message)
         case ev.TermsChanged() | ev.Suspended() | ev.Resumed():
-            _edited(state, event)
+            _apply_edit(state, event)
         case ev.Tick():
             pass
 
 
-def _edited(state: State, event: ev.Edit) -> None:
+def _apply_edit(state: State, event: ev.Edit) -> None:
     if state.saved.outcome:
         return
-    was_suspended = state.terms.suspended
-    state.unsaved |= state.terms.edit(event)
+    was_suspended = state.settings.suspended
+    state.unsaved |= state.settings.edit(event)
     state.apply_timeouts()
     _extend_deadlines(state)
-    if was_suspended and not state.terms.suspended:
+    if was_suspended and not state.settings.suspended:
         state.gathering_since = state.now
         state.evaluate_at_once = False
         state.membership.restart_waiting(state.now)
@@ -76,16 +76,16 @@ def _edited(state: State, event: ev.Edit) -> None:
 
 def _extend_deadlines(state: State) -> None:
     """A longer timeout applies to the open tasks too. A shorter one does not: members have planned with theirs."""
-    terms = state.terms
+    settings = state.settings
     attempt = state.attempt_in_training()
     if attempt is not None:
         for task in (attempt, *attempt.other_tasks):
-            if task.extend(terms.timeout, terms.grace):
-                for silo in attempt.doing(task):
+            if task.extend(settings.timeout, settings.grace):
+                for silo in attempt.list_members_on(task):
                     state.send_extension(silo, task.round, task.number, task.deadline, evaluation=False)
         attempt.other_tasks.sort(key=lambda task: task.deadline)
     evaluation = state.evaluation
-    if state.phase is Phase.EVALUATING and evaluation is not None and evaluation.extend(terms.evaluation_timeout):
+    if state.phase is Phase.EVALUATING and evaluation is not None and evaluation.extend(settings.evaluation_timeout):
         for silo in sorted(evaluation.awaited):
             state.send_extension(silo, evaluation.round, evaluation.attempt, evaluation.deadline, evaluation=True)
 
@@ -93,19 +93,20 @@ def _extend_deadlines(state: State) -> None:
 # ---- members
 
 
-def _joined(state: State, event: ev.Joined) -> None:
+def _on_joined(state: State, event: ev.Joined) -> None:
     membership = state.membership
     if membership.members is not None and not membership.is_member(event.silo):
         state.actions.append(do.EndSession(event.silo, event.session, "NOT_A_MEMBER"))
         return
-    participations_left = event.participations_left if state.terms.max_participations else None
+    participations_left = event.participations_left if state.settings.max_participations else None
     replaced = membership.join(event.silo, event.session, event.examples, participations_left)
     if replaced is not None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
-    if replaced == event.session:
+    if replaced == event.session:  # the silo has a newer session already
         return
-    if membership.end_outage(state.now) and not state.terms.gather_is_set:
+    if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
+    # A member that still owes a result gets its task again, since it may have lost it with its session.
     attempt = state.attempt_in_training()
     if attempt is not None and event.silo in attempt.training:
         state.send_training(event.silo, attempt)
@@ -117,7 +118,7 @@ def _joined(state: State, event: ev.Joined) -> None:
         membership.note_restart(event.silo)
 
 
-def _members_changed(state: State, silos: frozenset[str]) -> None:
+def _on_members_changed(state: State, silos: frozenset[str]) -> None:
     if state.membership.members is None:
         state.gathering_since = state.now
         state.starting_until = state.now + STARTING_SECONDS
@@ -136,56 +137,56 @@ def _members_changed(state: State, silos: frozenset[str]) -> None:
 # ---- answers to tasks
 
 
-def verdict_on_upload(state: State, silo: str, epoch: int, round: int, attempt: int) -> tuple[str, str] | None:
+def check_upload(state: State, silo: str, epoch: int, round: int, attempt: int) -> tuple[str, str] | None:
     """Returns (code, reason) to answer an upload with, or None if the update can count.
 
     If a member repeats an accepted upload, the answer is ACCEPTED again, even after the round has closed.
     """
     current = state.attempt
-    task = current.giver(silo) if current else None
+    task = current.get_task(silo) if current else None
     if current is None or task is None or epoch != state.epoch or round != task.round or attempt != task.number:
         return "ROUND_CLOSED", ""
-    known = None if silo in current.training else current.verdict_on(silo)
-    if state.phase is Phase.TRAINING or current.continues or (known is not None and known[0] == "ACCEPTED"):
-        return known
+    answer = None if silo in current.training else current.check_upload(silo)
+    if state.phase is Phase.TRAINING or current.continues or (answer is not None and answer[0] == "ACCEPTED"):
+        return answer
     return "ROUND_CLOSED", ""
 
 
-def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
-    refusal = verdict_on_upload(state, event.silo, event.epoch, event.round, event.attempt)
+def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
+    refusal = check_upload(state, event.silo, event.epoch, event.round, event.attempt)
     if refusal is None and state.phase is not Phase.TRAINING:
         refusal = "TRY_AGAIN", ""  # the caller asks `Engine.is_early` first, so that this does not happen
     if refusal is not None:
         state.actions.append(do.Reject(event.silo, *refusal))
         return
     assert state.attempt is not None
-    if state.terms.has_script and scripts.leaves_out(state, event):
+    if state.settings.has_script and scripts.excludes_update(state, event):
         state.attempt.finish(event.silo, MemberProgress.DECLINED, DONE)
         state.actions.append(do.Reject(event.silo, "ROUND_CLOSED", ""))
         return
-    scale = scale_of_update(state.terms, event, state.attempt.round)
+    scale = scale_of_update(state.settings, event, state.attempt.round)
     if scale is None:
         state.attempt.finish(event.silo, MemberProgress.REJECTED, "PARTIAL_REFUSED")
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
     state.membership.note_result(event.silo)
-    state.saved.resumed |= event.resumed and state.terms.has_script
-    if state.terms.has_script:
+    state.saved.resumed |= event.resumed and state.settings.has_script
+    if state.settings.has_script:
         state.saved.lost_rounds = max(state.saved.lost_rounds, event.lost_rounds)
     examples = state.attempt.cohort[event.silo].examples
     state.actions.append(do.Fold(event.silo, state.attempt.round, state.attempt.number, examples, scale))
 
 
-def _update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
+def _on_update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
     attempt = state.attempt_for(event.silo, event.round, event.attempt)
     if attempt is not None and event.reason != "TRUNCATED":
         attempt.finish(event.silo, MemberProgress.REJECTED, event.reason)
 
 
-def _declined(state: State, event: ev.Declined) -> None:
+def _on_declined(state: State, event: ev.Declined) -> None:
     if event.evaluation:
-        evaluation = state.open_evaluation(event.round, event.attempt)
+        evaluation = state.get_open_evaluation(event.round, event.attempt)
         if evaluation is None:
             return
         evaluation.decline(event.silo, event.reason)
@@ -196,21 +197,22 @@ def _declined(state: State, event: ev.Declined) -> None:
         attempt.finish(event.silo, MemberProgress.DECLINED, event.reason)
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
-    elif event.reason == BUDGET_SPENT and state.terms.max_participations:
+    elif event.reason == BUDGET_SPENT and state.settings.max_participations:
         state.membership.mark_spent(event.silo)
 
 
-def _evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
+def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
     evaluation = state.evaluation
     wanted = None if evaluation is None else (state.epoch, evaluation.round, evaluation.attempt)
     if evaluation is None or (event.epoch, event.round, event.attempt) != wanted:
         state.actions.append(do.Reject(event.silo, "ROUND_CLOSED", ""))
         return
-    known = evaluation.verdict_on(event.silo)
-    if state.phase is not Phase.EVALUATING and (known is None or known[0] != "ACCEPTED"):
-        known = "ROUND_CLOSED", ""
-    if known is not None:
-        state.actions.append(do.Reject(event.silo, *known))
+    answer = evaluation.check_upload(event.silo)
+    # Once the evaluation has closed, only a repeat of an accepted result keeps its answer.
+    if state.phase is not Phase.EVALUATING and (answer is None or answer[0] != "ACCEPTED"):
+        answer = "ROUND_CLOSED", ""
+    if answer is not None:
+        state.actions.append(do.Reject(event.silo, *answer))
         return
     evaluation.count(event.silo, event.metrics)
     if event.silo in evaluation.test_silos:  # any other silo may evaluate well, and still crash in each training
@@ -218,12 +220,12 @@ def _evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
     state.actions.append(do.CountEvaluation(event.silo, event.round))
 
 
-def _cohort_bound(state: State, silos: frozenset[str]) -> None:
-    """If they all are in the open attempt, it goes on with them alone."""
+def _on_cohort_bound(state: State, silos: frozenset[str]) -> None:
+    """Restricts the open attempt to these silos. If it lacks one of them, `transitions` abandons it."""
     attempt = state.attempt
     if state.phase is not Phase.TRAINING or attempt is None:
         return
-    state.bound = silos
+    state.required_cohort = silos
     attempt.quorum = len(silos)
     attempt.goal = attempt.quorum
     for silo in sorted(attempt.training.keys() - silos):
@@ -234,7 +236,7 @@ def _cohort_bound(state: State, silos: frozenset[str]) -> None:
 # ---- answers to actions
 
 
-def _unmasked(state: State, event: ev.Unmasked | ev.UnmaskFailed | ev.EvaluationUnmasked) -> None:
+def _on_unmasked(state: State, event: ev.Unmasked | ev.UnmaskFailed | ev.EvaluationUnmasked) -> None:
     attempt = state.attempt
     outcomes = state.outcomes
     evaluation = state.evaluation
@@ -242,19 +244,21 @@ def _unmasked(state: State, event: ev.Unmasked | ev.UnmaskFailed | ev.Evaluation
     state.unmasking = False
     if isinstance(event, ev.EvaluationUnmasked):
         assert evaluation is not None
-        evaluation.unmasked(event.silos, event.reporters)
-        return state.actions.append(judging.closing(state, evaluation))
+        evaluation.restrict_to_unmasked(event.silos, event.reporters)
+        return state.actions.append(judging.close_evaluation(state, evaluation))
     assert attempt is not None
     assert outcomes is not None
     if isinstance(event, ev.UnmaskFailed):
         return transitions.abandon(state, attempt, event.reason, outcomes, counted=True)
-    attempt.planned = [event.planned_steps, *[0] * event.planning][: event.planning]  # only sum and count matter
+    # The masks hide each silo's planned steps. Only their sum and count are used, so 30 steps of 3 become [30, 0, 0].
+    attempt.planned = [event.planned_steps] + [0] * (event.planning - 1) if event.planning else []
+    # Until now, every masked update has counted as a full one.
     state.outcomes = replace(outcomes, full=outcomes.full - event.partial, partial=event.partial)
     state.actions.append(do.Commit(attempt.round, attempt.number, state.outcomes))
 
 
-def _committed(state: State, event: ev.Committed) -> None:
-    attempt = state.closing_attempt(event.round, event.attempt)
+def _on_committed(state: State, event: ev.Committed) -> None:
+    attempt = state.get_committing_attempt(event.round, event.attempt)
     if attempt is None or state.outcomes is None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
@@ -262,12 +266,12 @@ def _committed(state: State, event: ev.Committed) -> None:
     state.saved.closed_unchanged = state.saved.is_closed and not event.changed
     state.takes_closing = None
     state.evaluate_at_once = True
-    state.bound = frozenset()
+    state.required_cohort = frozenset()
     state.gather()
 
 
-def _commit_failed(state: State, event: ev.CommitFailed) -> None:
-    attempt = state.closing_attempt(event.round, event.attempt)
+def _on_commit_failed(state: State, event: ev.CommitFailed) -> None:
+    attempt = state.get_committing_attempt(event.round, event.attempt)
     if attempt is None or state.outcomes is None:
         return
     diverged = event.reason == reasons.NOT_FINITE
@@ -278,11 +282,11 @@ def _commit_failed(state: State, event: ev.CommitFailed) -> None:
         state.end = do.Finish("Failed", reasons.DIVERGED, message)
 
 
-def _evaluated(state: State, event: ev.Evaluated) -> None:
+def _on_evaluated(state: State, event: ev.Evaluated) -> None:
     evaluation = state.evaluation
     if state.phase is not Phase.RELEASING or evaluation is None or event.round != evaluation.round:
         return
     state.saved.evaluated = evaluation.round
-    end = scripts.once_ended(state, judging.conclude(state, evaluation, event))
+    end = scripts.defer_completion(state, judging.conclude(state, evaluation, event))
     transitions.release(state)
     state.end = state.end or end

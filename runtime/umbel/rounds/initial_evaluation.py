@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds.events import Evaluated
-from umbel.rounds.stopping import NOISE_WIDTHS, RISE
+from umbel.rounds.stopping import NOISE_WIDTHS, RISE_FACTOR
 
 # The kinds of warnings, which are also reasons of the job's condition.
 WORSE_THAN_INITIAL = "WorseThanInitial"
@@ -55,7 +55,7 @@ class InitialEvaluation:
         direction = next((metric.direction for metric in job.spec.metrics if metric.name == self.metric), 0)
         worse_by = direction * (self.value - event.metrics.get(self.metric, math.inf))
         # Other silos or devices have other data, which alone can explain a smaller difference.
-        share = FAR_WORSE if silos and silos == self.silos else RISE
+        share = FAR_WORSE if silos and silos == self.silos else RISE_FACTOR
         is_far_worse = worse_by > max(share * abs(self.value), NOISE_WIDTHS * event.loss_noise)
         self.worse_in_a_row = self.worse_in_a_row + 1 if is_far_worse else 0
 

@@ -1,8 +1,12 @@
-"""Draws the conclusions from an evaluation, each with regard to the silos that it was measured on."""
+"""Decides after an evaluation whether the job ends: it has diverged, has met ``stopWhen``, or cannot be evaluated.
+
+A metric is compared only with earlier values over the same silos; see `umbel.rounds.comparison`.
+"""
 
 from __future__ import annotations
 
 import math
+from typing import NamedTuple
 
 from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds import actions as do
@@ -16,11 +20,18 @@ from umbel.rounds.state import State
 CONFIRMATIONS = 3  # evaluations in a row at the target, after which silos that never evaluate are not waited for
 
 
-def closing(state: State, evaluation: EvaluationAttempt) -> do.CloseEvaluation:
+class _Reporters(NamedTuple):
+    """The silos that have reported a metric, and how they relate to its reference set."""
+
+    silos: SiloSet
+    comparison: do.Comparison
+
+
+def close_evaluation(state: State, evaluation: EvaluationAttempt) -> do.CloseEvaluation:
     keep = state.job.spec.model.keep
     counted = len(evaluation.counted)
     missing = max(0, state.membership.expected_evaluators() - counted)
-    comparison = _compare(state, evaluation, keep.metric)[1] if keep else "Same"
+    comparison = _compare_reporters(state, evaluation, keep.metric).comparison if keep else "Same"
     return do.CloseEvaluation(evaluation.round, counted, missing, comparison, evaluation.is_initial)
 
 
@@ -30,8 +41,8 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         return _conclude_initial(state, evaluation, event)
     initial = state.saved.initial
     if initial is not None:
-        initial.compare(state.job, event, _compare(state, evaluation, initial.metric)[0].digest)
-    only_evaluates = not state.terms.total and not state.saved.committed  # a total of 0 also ends a training
+        initial.compare(state.job, event, _compare_reporters(state, evaluation, initial.metric).silos.digest)
+    only_evaluates = not state.settings.total and not state.saved.committed  # a total of 0 also ends a training
     if only_evaluates and not evaluation.counted and not evaluation.tested:
         fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
         remedy = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
@@ -39,21 +50,24 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
     spec = state.job.spec
     stopping = state.saved.stopping
     watched = spec.rounds.stop_when.metric or LOSS
-    for metric in {watched, spec.model.keep.metric if spec.model.keep else watched} & event.metrics.keys():
-        silos, comparison = _compare(state, evaluation, metric)
+    best_model_metric = spec.model.keep.metric if spec.model.keep else watched
+    for metric in {watched, best_model_metric} & event.metrics.keys():
+        silos, comparison = _compare_reporters(state, evaluation, metric)
         if comparison != "Other":
             state.saved.references[metric] = silos
-    silos, comparison = _compare(state, evaluation, watched)
-    stopping.turn_to(silos.digest)
+    silos, comparison = _compare_reporters(state, evaluation, watched)
+    stopping.switch_silo_set(silos.digest)
     if LOSS in event.metrics or LOSS in event.infinite:
         stopping.note_loss(event.round, event.metrics.get(LOSS, math.inf), event.loss_noise)
     stopping.observe(state.job, event.metrics, event.infinite)
     if stopping.diverged:
         return do.Finish("Failed", reasons.DIVERGED, stopping.divergence)
-    met = stopping.met(state.job, event.metrics)
+    met = stopping.describe_met_condition(state.job, event.metrics)
+    # The target may be met only because the silo with the hardest data is missing. So the job goes on until every
+    # silo has been in one of the evaluations in a row that met it, or the reference set has confirmed it often enough.
     if watched in event.metrics and spec.rounds.stop_when.plateau is None and not state.membership.sampled:
         state.at_target = state.at_target | evaluation.reporters(watched) if met else set()
-        steady = met and comparison == "Same" and not state.going_on()
+        steady = met and comparison == "Same" and not state.get_stragglers()
         stopping.confirmed = stopping.confirmed + 1 if steady else 0
         if len(state.at_target) < state.membership.expected_evaluators() and stopping.confirmed < CONFIRMATIONS:
             return None
@@ -65,24 +79,25 @@ def _conclude_initial(state: State, evaluation: EvaluationAttempt, event: ev.Eva
     unable = len(evaluation.unable - evaluation.test_silos)
     if state.job.spec.pool is None and 0 < unable == state.membership.expected_evaluators():
         state.saved.evaluated = -1  # nothing was released, so a resumed job tries again
-        needs = "a script needs `attach` and a validation" if state.terms.has_script else "see their logs"
+        needs = "a script needs `attach` and a validation" if state.settings.has_script else "see their logs"
         fault = f"none of {unable} silos can evaluate the initial model ({needs})"
         message = f"spec.evaluation.initial: {fault}; correct the code, or leave this field out"
         return do.Finish("Failed", reasons.NOTHING_EVALUATED, message)
     initial = InitialEvaluation.of(state.job, event)
-    initial.silos = _compare(state, evaluation, initial.metric)[0].digest
+    initial.silos = _compare_reporters(state, evaluation, initial.metric).silos.digest
     state.saved.initial = initial
     return None
 
 
-def _compare(state: State, evaluation: EvaluationAttempt, metric: str) -> tuple[SiloSet, do.Comparison]:
+def _compare_reporters(state: State, evaluation: EvaluationAttempt, metric: str) -> _Reporters:
     if state.membership.sampled:  # every random sample estimates the same quantity
-        return SiloSet(), "Same"
+        return _Reporters(SiloSet(), "Same")
     reference = state.saved.references.get(metric, SiloSet())
     members = state.membership.expected_evaluators()
-    if metric not in evaluation.unnamed:
+    if metric not in evaluation.anonymous_counts:
         silos = SiloSet.of(evaluation.reporters(metric))
-        return silos, silos.against(reference, members)
-    silos = SiloSet.some_of(evaluation.counted, evaluation.unnamed[metric])
+        return _Reporters(silos, silos.compare_with(reference, members))
+    silos = SiloSet.some_of(evaluation.counted, evaluation.anonymous_counts[metric])
     # Once all members have evaluated, no other set can be larger, so one of the same size is a new reference too.
-    return silos, silos.against(reference, reference.size if len(evaluation.counted) >= members else members)
+    complete_size = reference.size if len(evaluation.counted) >= members else members
+    return _Reporters(silos, silos.compare_with(reference, complete_size))

@@ -20,18 +20,18 @@ def is_due(state: State) -> bool:
     return spec.preflight and spec.pool is None and not begun
 
 
-def _failed(state: State) -> list[str]:
+def _list_failures(state: State) -> list[str]:
     return [reason for silo, reason in state.preflight.failed.items() if state.membership.is_member(silo)]
 
 
-def awaited(state: State) -> str:
+def describe_wait(state: State) -> str:
     """Returns what round 1 waits for; empty if the preflight does not hold it back."""
     if not is_due(state):
         return ""
     running = sum(map(state.membership.is_member, state.preflight.running))
     if running:
         return f"{running} of {state.membership.member_count()} members try the job's code"
-    return "other members are starting" if _failed(state) and state.awaits_starters() else ""
+    return "other members are starting" if _list_failures(state) and state.awaits_starters() else ""
 
 
 def awaits_ledgers(state: State) -> bool:
@@ -43,11 +43,12 @@ def awaits_ledgers(state: State) -> bool:
     return state.now < state.ledgers_asked + LEDGER_SECONDS
 
 
-def failure(state: State) -> do.Finish | None:
-    """Once budgets are being debited, a silo that fails late is like one that fails in a round."""
-    if not is_due(state) or state.ledgers_asked is not None or awaited(state):
+def find_failure(state: State) -> do.Finish | None:
+    """Returns the job's end if a preflight has failed, and all others are over."""
+    # Once budgets are being debited, a silo that fails late is like one that fails in a round.
+    if not is_due(state) or state.ledgers_asked is not None or describe_wait(state):
         return None
-    failed = _failed(state)
+    failed = _list_failures(state)
     if not failed:
         return None
     where = f"{len(failed)} of {state.membership.member_count()} silos ({', '.join(sorted(set(failed)))})"

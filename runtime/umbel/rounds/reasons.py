@@ -54,8 +54,8 @@ RELEASING: Final = "Releasing"
 PROGRAM_RUNNING: Final = "ProgramRunning"
 
 
-def small_test_silo(silo: str, least: int) -> str:
+def small_test_silo(silo: str, min_examples: int) -> str:
     return (
-        f"the test silo {silo} has fewer held-out examples than spec.privacy.minExamples ({least}); give it more, or "
-        "take it out of the job"
+        f"the test silo {silo} has fewer held-out examples than spec.privacy.minExamples ({min_examples}); give it "
+        "more, or take it out of the job"
     )

@@ -8,9 +8,9 @@ from typing import Any
 
 from umbel.rounds.actions import RoundOutcomes
 
-UNOBSERVED = 0.92
-LOWEST = 0.05  # so that the cohort stays bounded after an outage
-MEMORY = 0.9  # by which the weight of all earlier attempts shrinks with each new one
+UNOBSERVED = 0.92  # the rate that is assumed before the first attempt
+MIN_RATE = 0.05  # so that the cohort stays bounded after an outage
+DECAY = 0.9  # by which the weight of all earlier attempts shrinks with each new one
 
 
 @dataclass(slots=True)
@@ -25,7 +25,7 @@ class ReturnRate:
 
     @property
     def estimate(self) -> float:
-        return max(LOWEST, self.returned / self.resolved) if self.resolved else UNOBSERVED
+        return max(MIN_RATE, self.returned / self.resolved) if self.resolved else UNOBSERVED
 
     def observe(self, outcomes: RoundOutcomes) -> None:
         """Add the members whose part in the attempt ended by itself.
@@ -39,8 +39,8 @@ class ReturnRate:
         )
         if returned + missing == 0:
             return
-        self.returned = MEMORY * self.returned + returned
-        self.resolved = MEMORY * self.resolved + returned + missing
+        self.returned = DECAY * self.returned + returned
+        self.resolved = DECAY * self.resolved + returned + missing
 
     def to_json(self) -> dict[str, Any]:
         return {"returned": self.returned, "resolved": self.resolved}

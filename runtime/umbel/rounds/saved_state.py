@@ -86,6 +86,7 @@ class SavedState:
 
     @property
     def is_closed(self) -> bool:
+        """Whether the scripts' closing round is committed; see `umbel.rounds.scripts`."""
         return 0 < self.closing_round <= self.committed
 
     def edited(self, name: str, manifest: float) -> float:

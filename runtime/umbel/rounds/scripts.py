@@ -22,21 +22,21 @@ NO_NEW_ROUND = "; the loop of a job with spec.continueFrom also has the earlier 
 
 def separate_closing(state: State, attempt: Attempt) -> bool:
     """Returns whether the attempt has both kinds of updates. If so, the next one takes only the more frequent."""
-    if not (state.terms.has_script and 0 < attempt.closing < attempt.accepted):
+    if not (state.settings.has_script and 0 < attempt.closing < attempt.accepted):
         return False
     state.takes_closing = 2 * attempt.closing >= attempt.accepted
     return True
 
 
-def leaves_out(state: State, event: UpdateArrived) -> bool:
-    """Whether an update has to count as if its script had ended."""
+def excludes_update(state: State, event: UpdateArrived) -> bool:
+    """Whether an update comes after the closing round, or is of the wrong kind. Its script then counts as ended."""
     state.saved.closing_asked |= event.closing
     return state.saved.is_closed or state.takes_closing not in (None, event.closing)
 
 
-def once_ended(state: State, end: do.Finish | None) -> do.Finish | None:
-    """Returns ``end``, or None if it has to wait for the scripts."""
-    if end is None or end.outcome != "Complete" or not state.terms.has_script:
+def defer_completion(state: State, end: do.Finish | None) -> do.Finish | None:
+    """Saves a Complete for the time when the scripts have ended, and returns None. Other ends are returned as is."""
+    if end is None or end.outcome != "Complete" or not state.settings.has_script:
         return end
     state.saved.ending = (end.reason, end.message)
     state.unsaved = True
@@ -49,18 +49,20 @@ def have_ended(state: State, attempt: Attempt) -> bool:
         return False
     counted = [member for silo, member in attempt.cohort.items() if silo not in state.membership.outside_quorum]
     ended = sum(member.reason == DONE for member in counted)
-    is_last_try = state.saved.abandoned + 1 >= state.terms.max_consecutive_abandoned
+    is_last_try = state.saved.abandoned + 1 >= state.settings.max_consecutive_abandoned
     if ended >= attempt.quorum and (attempt.is_ending or is_last_try):
         return True
     answered = attempt.ended + attempt.accepted
-    if attempt.is_ending:  # a silo may be absent then
+    if attempt.is_ending:
+        # An absent or ineligible silo does not hold up the end. A script that has failed gets another try.
         declined = {member.reason for member in counted if member.progress is MemberProgress.DECLINED}
         return answered > 0 and declined <= {DONE, NOT_ELIGIBLE}
+    # Another attempt cannot reach the quorum if all have answered, or if too few scripts are still running.
     others_are_too_few = len(counted) - ended < attempt.quorum
     return answered == len(counted) or (others_are_too_few and answered >= attempt.quorum)
 
 
-def end_after(state: State, attempt: Attempt) -> do.Finish | None:
+def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
     """Returns how the job ends after an attempt for which `have_ended` holds; None if it still waits."""
     saved = state.saved
     silos = len(attempt.cohort)
@@ -79,7 +81,8 @@ def end_after(state: State, attempt: Attempt) -> do.Finish | None:
             f"{attempt.ended} of {silos} scripts have ended after {saved.committed} rounds, and the others {others}"
         )
     reason = reasons.SCRIPTS_ENDED if all_ended and not saved.some_ended else reasons.SOME_SCRIPTS_ENDED
-    if saved.committed == saved.inherited:
+    if saved.committed == saved.inherited:  # this job has trained nothing
         return do.Finish("Failed", reason, message + (NO_NEW_ROUND if saved.inherited else ""))
     end = do.Finish("Complete", reason, message)
-    return end if all_ended and not state.membership.test_silos else once_ended(state, end)
+    # Scripts that still run, as those of test silos do, first get the attempt in which they run to their ends.
+    return end if all_ended and not state.membership.test_silos else defer_completion(state, end)

@@ -30,7 +30,7 @@ class RoundSettings:
         self.seed = spec.seed
         self.evaluate_every = spec.evaluation.every_rounds
         self.least_quorum = min(rounds.quorum, least_quorum(spec))  # a simulation of FedAsync goes below minCohort
-        self._selects = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
+        self._selects_by_metric = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
         self.max_participations = self.noise.bound if self.noise else None
         self.has_script = bool(spec.app.script)
@@ -47,7 +47,7 @@ class RoundSettings:
             "evaluationTimeoutSeconds": float(evaluation_timeout),
             "suspend": float(spec.suspend),
         }
-        self._apply()
+        self._read_editable_values()
 
     def updates(self, members: int) -> int:
         """Returns how many updates close a round early."""
@@ -60,8 +60,8 @@ class RoundSettings:
 
     @property
     def may_evaluate(self) -> bool:
-        within = self.noise is None or self._saved.evaluations < self.noise.plan.evaluations
-        return self.evaluate_every > 0 and within
+        within_budget = self.noise is None or self._saved.evaluations < self.noise.plan.evaluations
+        return self.evaluate_every > 0 and within_budget
 
     @property
     def has_budget_for_all_evaluations(self) -> bool:
@@ -73,13 +73,13 @@ class RoundSettings:
         ``evaluation.initial`` compares the results with it."""
         if version == 0:
             return bool(self._spec.evaluation.initial)
-        return self._selects and version % self.evaluate_every == 0
+        return self._selects_by_metric and version % self.evaluate_every == 0
 
     def is_result(self, version: int) -> bool:
         """Whether this version is the last one, or a candidate."""
         return version >= self.total or self.is_candidate(version)
 
-    def _apply(self) -> None:
+    def _read_editable_values(self) -> None:
         """Set the values that may be edited. No edit, not even a stored one, goes below the least quorum."""
         self.quorum = max(int(self._value("quorum")), self.least_quorum)
         self.total = int(self._value("total"))
@@ -108,5 +108,5 @@ class RoundSettings:
         changed = {name: value for name, value in values.items() if value != self._value(name)}
         for name, value in changed.items():
             self._saved.edits[name] = (self._manifest[name], value)
-        self._apply()
+        self._read_editable_values()
         return bool(changed)

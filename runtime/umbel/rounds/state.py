@@ -36,7 +36,7 @@ class State:
     ``saved`` survives a restart of the process; everything else is lost.
 
     ``attempt`` is open during TRAINING and being committed during CLOSING. In other phases it is the last one, kept to
-    answer members that repeat an upload, and for the members that go on. ``evaluation`` is kept in the same way after
+    answer members that repeat an upload, and for its stragglers. ``evaluation`` is kept in the same way after
     EVALUATING and RELEASING.
     """
 
@@ -53,7 +53,7 @@ class State:
         self.epoch = epoch
         self.now = now
         self.saved = SavedState.from_json(snapshot) if snapshot else SavedState()
-        self.terms = RoundSettings(job, self.saved)
+        self.settings = RoundSettings(job, self.saved)
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.membership.test_silos = job.spec.test_silos
         self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
@@ -78,18 +78,18 @@ class State:
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
-        self.bound: frozenset[str] = frozenset()  # see `CohortBound`
+        self.required_cohort: frozenset[str] = frozenset()  # see `CohortBound`
         self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
         self.actions: list[do.Action] = []
 
     def apply_timeouts(self) -> None:
-        self.membership.timeout = self.terms.timeout
-        self.membership.patience = self.terms.patience
+        self.membership.timeout = self.settings.timeout
+        self.membership.patience = self.settings.patience
 
     def asks_every_silo(self) -> bool:
         """Whether each round is meant to have an update of every member."""
         members = self.membership.quorum_member_count()
-        return not self.membership.sampled and not self.terms.buffered and self.terms.updates(members) >= members
+        return not self.membership.sampled and not self.settings.buffered and self.settings.updates(members) >= members
 
     def gather(self) -> None:
         self.phase = Phase.GATHERING
@@ -102,50 +102,48 @@ class State:
             return False
         return any(map(self.membership.is_yet_to_join, self.starting.silos))
 
-    def going_on(self) -> Mapping[str, CohortMember]:
-        """Returns the members that still train although the last round is closed. The next one takes them over."""
+    def get_stragglers(self) -> Mapping[str, CohortMember]:
+        """Returns the members that still train for a closed round, in buffered mode. The next one takes them over."""
         return self.attempt.training if self.attempt is not None and self.attempt.continues else {}
 
     def attempt_in_training(self) -> Attempt | None:
-        """Returns the attempt for which members train: the open one, or the last one if they go on."""
+        """Returns the attempt for which members train: the open one, or the last one if it has stragglers."""
         training = self.attempt is not None and (self.phase is Phase.TRAINING or self.attempt.continues)
         return self.attempt if training else None
 
     def attempt_for(self, silo: str, round: int, number: int) -> Attempt | None:
         """Returns the attempt that awaits the result of this task of a member."""
         attempt = self.attempt_in_training()
-        task = attempt.giver(silo) if attempt else None
+        task = attempt.get_task(silo) if attempt else None
         return attempt if task and (task.round, task.number) == (round, number) else None
 
-    def closing_attempt(self, round: int, number: int) -> Attempt | None:
+    def get_committing_attempt(self, round: int, number: int) -> Attempt | None:
         """Returns this attempt if it is being committed."""
         attempt = self.attempt if self.phase is Phase.CLOSING else None
         return attempt if attempt and (attempt.round, attempt.number) == (round, number) else None
 
-    def open_evaluation(self, round: int, attempt: int) -> EvaluationAttempt | None:
+    def get_open_evaluation(self, round: int, attempt: int) -> EvaluationAttempt | None:
         """Returns this evaluation if it is open."""
-        held = self.evaluation
-        if self.phase is Phase.EVALUATING and held is not None and (held.round, held.attempt) == (round, attempt):
-            return held
-        return None
+        evaluation = self.evaluation if self.phase is Phase.EVALUATING else None
+        return evaluation if evaluation and (evaluation.round, evaluation.attempt) == (round, attempt) else None
 
     # ---- messages; a member that is not connected gets none
 
     def send_training(self, silo: str, attempt: Attempt) -> None:
         """Send the task, and the notice that the time is almost up if the others have had it already."""
-        task = attempt.giver(silo)
+        task = attempt.get_task(silo)
         self._send_task(silo, task.round, task.number, task.deadline, evaluation=False)
         if task.wrapped_up:
             self.send_wrap_up(silo, task)
 
     def send_first_tasks(self, silos: Iterable[str], attempt: Attempt) -> None:
-        """Send the task of an attempt that opens now. Its terms are found once, since there may be thousands."""
+        """Send the task of an attempt that opens now. Its fields are computed once, since there may be thousands."""
         round = attempt.round
         number = attempt.number
         sessions = self.membership.sessions
         left = max(0.0, attempt.deadline - self.now)
-        grace = self.terms.grace
-        exact = self.terms.is_candidate(round - 1)
+        grace = self.settings.grace
+        exact = self.settings.is_candidate(round - 1)
         ending = attempt.is_ending
         self.actions += [
             do.SendTask(silo, sessions[silo].number, round, number, False, left, grace, exact or ending, ending)
@@ -159,9 +157,9 @@ class State:
     def _send_task(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
-            grace = 0.0 if evaluation else self.terms.grace
+            grace = 0.0 if evaluation else self.settings.grace
             left = max(0.0, deadline - self.now)
-            exact = self.terms.is_result(round) if evaluation else self.terms.is_candidate(round - 1)
+            exact = self.settings.is_result(round) if evaluation else self.settings.is_candidate(round - 1)
             ending = bool(self.saved.ending) and not evaluation
             task = do.SendTask(silo, session, round, attempt, evaluation, left, grace, exact or ending, ending)
             self.actions.append(task)
@@ -180,6 +178,6 @@ class State:
     def send_extension(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
-            grace = 0.0 if evaluation else self.terms.grace
+            grace = 0.0 if evaluation else self.settings.grace
             left = max(0.0, deadline - self.now)
             self.actions.append(do.SendExtension(silo, session, round, attempt, evaluation, left, grace))

@@ -1,4 +1,8 @@
-"""Decides from the evaluation metrics whether a job ends early: ``stopWhen`` is met, or the model has diverged."""
+"""Decides from the evaluation metrics whether a job ends early: ``stopWhen`` is met, or the model has diverged.
+
+A growing loss has two thresholds. Suppose that it began at 2.0 and has fallen to 0.4. Above 0.4 + 1.5 × 0.4 = 1.0 it
+has *risen*, which is only a warning. Above 0.4 + 10 × 0.4 = 4.4 it is *far*, and ten such in a row fail the job.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +14,9 @@ from umbel.job import FederatedJob, Metric
 from umbel.manifest.fields.rounds import LOSS
 
 DIVERGED_AFTER = 10  # evaluations in a row
-REMEMBERED = 64  # sets of silos, besides the current one
-FAR = 10.0  # a loss is far above the best one if it is higher by more than this many times the best one's magnitude
-RISE = 1.5  # times the lowest loss, above it. Overfitting can double a loss without costing accuracy.
+MAX_SILO_SETS = 64  # that are remembered besides the current one
+DIVERGENCE_FACTOR = 10.0  # times the lowest loss's magnitude, above it
+RISE_FACTOR = 1.5  # times the lowest loss, above it. Overfitting can double a loss without costing accuracy.
 LOST_PROGRESS = 0.02  # of the way from the first loss to the lowest
 NOISE_WIDTHS = 6  # standard deviations, by which the lowest of many noisy losses can lie below another
 # A loss has never improved if the first one is still the lowest so many rounds later, and lower by this share.
@@ -29,7 +33,8 @@ class EarlyStopping:
     ``stale``: the number of evaluations in a row in which that metric did not improve. ``confirmed``: the number in a
     row that met its target on the reference set.
 
-    The four values belong to the set of silos with the digest ``silos``. ``others`` has those of other sets.
+    ``first``, ``best``, ``low`` and ``high`` belong to the set of silos with the digest ``silos``. ``others`` has these
+    four for other sets. The names of the fields are the keys in the saved state.
     """
 
     far: int = 0
@@ -45,12 +50,12 @@ class EarlyStopping:
     rise: str = ""  # says that the latest loss is far above the lowest; empty if it is not
     risen: str | None = None  # the digest of the silos over which the loss has risen
 
-    def turn_to(self, silos: str) -> None:
+    def switch_silo_set(self, silos: str) -> None:
         """Compare the next evaluation with the earlier ones over the silos with this digest."""
         if self.silos and silos != self.silos:
             others = {**self.others, self.silos: [self.first, self.best, self.low, self.high]}
             self.first, self.best, self.low, self.high = others.pop(silos, [None] * 4)
-            self.others = dict(list(others.items())[-REMEMBERED:])
+            self.others = dict(list(others.items())[-MAX_SILO_SETS:])
         self.silos = silos
 
     def observe(self, job: FederatedJob, metrics: Mapping[str, float], infinite: frozenset[str] = frozenset()) -> None:
@@ -72,17 +77,17 @@ class EarlyStopping:
         never evaluated together, as in buffered mode, are compared with others only if they are worse than all were
         at first.
         """
-        compared = [self.silos]
+        baselines = [self.silos]
         if self.risen is not None and self.risen in self.others:
-            compared.append(self.risen)
-        firsts = [first for first, *_ in self.others.values() if first is not None]
-        if self.best is None and firsts and loss > max(firsts):
-            compared += self.others
+            baselines.append(self.risen)
+        first_losses = [first for first, *_ in self.others.values() if first is not None]
+        if self.best is None and first_losses and loss > max(first_losses):
+            baselines += self.others
 
         self.rise = ""
         self.risen = None
-        for silos in compared:
-            self.rise = self._rise_over(silos, round, loss, noise)
+        for silos in baselines:
+            self.rise = self._describe_rise(silos, round, loss, noise)
             if self.rise:
                 self.risen = silos
                 break
@@ -91,15 +96,15 @@ class EarlyStopping:
             remembered = {silos: number for silos, number in self.best_rounds.items() if silos in self.others}
             self.best_rounds = {**remembered, self.silos: round}
 
-    def _rise_over(self, silos: str, round: int, loss: float, noise: float) -> str:
-        """A loss is far above the lowest if it exceeds it by `RISE`, and a real part of the progress is lost:
-        near zero, a healthy loss triples by chance."""
+    def _describe_rise(self, silos: str, round: int, loss: float, noise: float) -> str:
+        """Returns the warning if the loss has risen above the lowest one of these silos; otherwise an empty text."""
         first, lowest = (self.first, self.best) if silos == self.silos else self.others[silos][:2]
         if first is None or lowest is None or loss - lowest <= NOISE_WIDTHS * noise:
             return ""
         lowest_round = self.best_rounds.get(silos)
         when = "an earlier round" if lowest_round is None else f"round {lowest_round}"
-        if loss - lowest > max(RISE * abs(lowest), LOST_PROGRESS * (first - lowest)):
+        # Near zero, a healthy loss triples by chance. So a real part of the progress has to be lost too.
+        if loss - lowest > max(RISE_FACTOR * abs(lowest), LOST_PROGRESS * (first - lowest)):
             return f"the last loss, {loss:.4g}, is far above the lowest, {lowest:.4g} in {when}"
         never_improved = lowest == first and round - (lowest_round or round) >= STALLED_ROUNDS
         if never_improved and not self.others and loss - lowest > STALLED_EXCESS * abs(lowest):
@@ -116,7 +121,7 @@ class EarlyStopping:
         if self.first is None or self.best is None:
             self.first = loss
             self.best = loss
-        far = loss > self.first and (loss > self.best + FAR * abs(self.best) or loss >= top)
+        far = loss > self.first and (loss > self.best + DIVERGENCE_FACTOR * abs(self.best) or loss >= top)
         self.far = self.far + 1 if far else 0
         self.best = min(self.best, loss)
 
@@ -144,7 +149,7 @@ class EarlyStopping:
         best = "" if self.best is None else f", which was {self.best:.6g}"
         return f"in {self.far} evaluations in a row the loss was infinite or far above the best one{best}"
 
-    def met(self, job: FederatedJob, metrics: Mapping[str, float]) -> str | None:
+    def describe_met_condition(self, job: FederatedJob, metrics: Mapping[str, float]) -> str | None:
         """Returns which condition of ``stopWhen`` is met, as text for the user; None if none is. Call `observe`
         before."""
         rule = job.spec.rounds.stop_when

@@ -19,7 +19,7 @@ from umbel.rounds import actions as do
 from umbel.rounds import judging, preflight, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
-from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
+from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.members.membership import GONE_AFTER
@@ -55,17 +55,17 @@ def _step(state: State) -> bool:
     _check_job_deadline(state)
     match state.phase:
         case Phase.TRAINING:
-            return _while_training(state)
+            return _step_training(state)
         case Phase.GATHERING:
-            return _while_gathering(state)
+            return _step_gathering(state)
         case Phase.EVALUATING:
-            return _while_evaluating(state)
+            return _step_evaluating(state)
         case Phase.CLOSING | Phase.RELEASING:
             return False
 
 
 def _check_job_deadline(state: State) -> None:
-    limit = state.terms.active_deadline
+    limit = state.settings.active_deadline
     if state.end is None and state.saved.active_seconds >= limit - CLOCK_ROUNDING:
         state.end = do.Finish("Failed", reasons.DEADLINE_EXCEEDED, f"the job was active for {limit:g} s")
 
@@ -96,59 +96,65 @@ def _announce_end(state: State) -> None:
 # ---- between rounds
 
 
-def _while_gathering(state: State) -> bool:
-    state.end = state.end or preflight.failure(state) or _small_test_silos(state)
+def _step_gathering(state: State) -> bool:
+    """Chooses what follows while no round is open. Like all steps, it returns whether another may follow at once."""
+    settings = state.settings
+    state.end = state.end or preflight.find_failure(state) or _check_test_silo_sizes(state)
     state.awaits_ledgers = False
-    if state.end is None and preflight.awaited(state):
+    if state.end is None and preflight.describe_wait(state):
         return False
-    if state.end is not None or state.terms.suspended or state.saved.committed >= state.terms.total:
-        _stop_those_that_go_on(state)
+    if state.end is not None or settings.suspended or state.saved.committed >= settings.total:
+        _cancel_stragglers(state)
+    # A committed round is released before anything else, even the job's end.
     if state.saved.awaiting:
         return _evaluate_or_release(state)
     if state.end is not None:
         _finish_job(state, state.end)
         return False
-    if state.terms.suspended:
+    if settings.suspended:
         return False
-    if state.saved.ending:
+    if state.saved.ending:  # one more attempt lets the scripts run to their ends
         return _open_round(state)
     committed = state.saved.committed
-    if committed < state.terms.total:
-        if not state.terms.may_train:
-            state.end = _budget_spent(state)
-        elif state.membership.is_exhausted(state.terms.quorum):
-            state.end = _pool_exhausted(state)
+    if committed < settings.total:
+        if not settings.may_train:
+            state.end = _end_for_spent_budget(state)
+        elif state.membership.is_exhausted(settings.quorum):
+            state.end = _end_for_exhausted_pool(state)
         return state.end is not None or _open_round(state)
-    if state.terms.may_evaluate and state.saved.evaluated < committed:
+    # All rounds are done. The last model lacks its evaluation if the total was lowered, or is 0.
+    if settings.may_evaluate and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
     end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed")
-    if (committed or state.membership.test_silos) and not scripts.once_ended(state, end):
+    if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
         return True
     _finish_job(state, end)
     return False
 
 
-def _small_test_silos(state: State) -> do.Finish | None:
+def _check_test_silo_sizes(state: State) -> do.Finish | None:
     """A study should not train for days to find that its external validation cannot be published."""
     saved = state.saved
     members = state.membership
-    least = state.terms.min_examples
+    min_examples = state.settings.min_examples
     if not members.test_silos or saved.attempt or saved.committed or state.evaluation is not None:
         return None
-    declared = members.connected()
-    small = [silo for silo in sorted(members.test_silos) if declared.get(silo, least) < least]
-    return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(small[0], least)) if small else None
+    examples = members.connected()
+    for silo in sorted(members.test_silos):
+        if silo in examples and examples[silo] < min_examples:
+            return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(silo, min_examples))
+    return None
 
 
-def _budget_spent(state: State) -> do.Finish:
+def _end_for_spent_budget(state: State) -> do.Finish:
     done = state.saved.committed
-    message = f"repeated attempts have used up the privacy budget after {done} of {state.terms.total} rounds"
+    message = f"repeated attempts have used up the privacy budget after {done} of {state.settings.total} rounds"
     return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
 
 
-def _pool_exhausted(state: State) -> do.Finish:
+def _end_for_exhausted_pool(state: State) -> do.Finish:
     done = state.saved.committed
-    message = f"the devices have reached maxParticipations after {done} of {state.terms.total} rounds"
+    message = f"the devices have reached maxParticipations after {done} of {state.settings.total} rounds"
     return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
 
 
@@ -159,7 +165,7 @@ def _has_gathered(state: State, *, wanted: int) -> bool:
     open then.
     """
     available, examples = state.membership.available_totals()
-    if available < state.terms.quorum or examples < state.terms.min_examples or state.awaits_starters():
+    if available < state.settings.quorum or examples < state.settings.min_examples or state.awaits_starters():
         return False
     complete = available >= min(wanted, state.membership.quorum_member_count())
     gathered = (complete and not state.membership.awaits_test_silos()) or state.now >= gathering_ends_at(state)
@@ -172,63 +178,66 @@ def gathering_ends_at(state: State) -> float:
     if state.awaits_starters():
         return state.starting_until
     # A committed model is evaluated only once. So silos get the time to reconnect, however short gatherSeconds is.
-    patience = max(state.terms.gather, GONE_AFTER) if state.saved.awaiting else state.terms.gather
-    if state.terms.gather_is_set:
+    patience = max(state.settings.gather, GONE_AFTER) if state.saved.awaiting else state.settings.gather
+    if state.settings.gather_is_set:
         return state.membership.wait_ends_at(state.gathering_since, patience)
     ends_at = state.membership.wait_ends_at(state.gathering_since, patience, for_failed=GATHER_SECONDS)
     return max(ends_at, state.membership.all_loaded_at())
 
 
 def _open_round(state: State) -> bool:
-    state.membership.send_to_rest(state.going_on())
-    goal = state.terms.updates(state.membership.quorum_member_count())
+    """Opens the next attempt, or before round 1 the initial evaluation. Returns False while members are awaited."""
+    state.membership.send_to_rest(state.get_stragglers())
+    goal = state.settings.updates(state.membership.quorum_member_count())
     if _initial_evaluation_due(state):
         return _open_initial_evaluation(state)
-    if state.bound:
-        if not all(map(state.membership.is_available, state.bound)):
+    if state.required_cohort:
+        if not all(map(state.membership.is_available, state.required_cohort)):
             return False
-    elif not _has_gathered(state, wanted=BUFFERED_SHARE * goal if state.terms.buffered else goal):
+    elif not _has_gathered(state, wanted=CONCURRENCY_FACTOR * goal if state.settings.buffered else goal):
         return False
     round = state.saved.committed + 1
     number = state.saved.attempt + 1
-    _forget_the_gone(state)
+    _drop_absent_stragglers(state)
     invited, standby = select_cohort(state, goal, round, number)
     state.saved.attempt = number
     if number == 1:
         state.round_opened_at = state.saved.active_seconds
-    state.saved.trainings += state.terms.noise is not None
+    if state.settings.noise is not None:  # every attempt is charged to the budget, also one that will be abandoned
+        state.saved.trainings += 1
     state.unsaved = True
-    before = state.attempt if state.going_on() else None
-    tests = state.membership.select_test_silos() if state.saved.ending else {}
-    state.attempt = new_attempt(state.terms, round, number, goal, invited | tests, state.now, before)
+    previous = state.attempt if state.get_stragglers() else None
+    test_silos = state.membership.select_test_silos() if state.saved.ending else {}
+    state.attempt = new_attempt(state.settings, round, number, goal, invited | test_silos, state.now, previous)
     if not state.still_evaluating.isdisjoint(state.attempt.cohort):
         # A silo cannot train until its evaluation has ended, which its client allows for one more timeout. That must
         # not cost it this round.
-        state.attempt.deadline += state.terms.timeout
-        state.attempt.wrap_up_at += state.terms.timeout
+        state.attempt.deadline += state.settings.timeout
+        state.attempt.wrap_up_at += state.settings.timeout
     state.still_evaluating = frozenset()
     state.attempt.standby = standby
     state.attempt.is_ending = bool(state.saved.ending)
-    if state.bound:
-        state.attempt.quorum = len(state.bound)
+    if state.required_cohort:
+        state.attempt.quorum = len(state.required_cohort)
         state.attempt.goal = state.attempt.quorum
     state.phase = Phase.TRAINING
-    unsummed = tests.keys() - invited.keys()
+    # The sum has to know all who may enter it: also the standbys, but no test silos, which only end their scripts.
+    unsummed = test_silos.keys() - invited.keys()
     cohort = {silo: member.examples for silo, member in state.attempt.cohort.items() if silo not in unsummed} | standby
     state.actions.append(do.OpenRound(round, number, cohort, state.saved.mean_planned_steps))
-    state.send_first_tasks(invited | tests, state.attempt)
+    state.send_first_tasks(invited | test_silos, state.attempt)
     return True
 
 
-def _forget_the_gone(state: State) -> None:
+def _drop_absent_stragglers(state: State) -> None:
     """Do not wait any longer for members that train for an earlier round and have left."""
-    for silo in list(state.going_on()):
+    for silo in list(state.get_stragglers()):
         gone_at = state.membership.all_gone_at([silo])
         if state.attempt is not None and gone_at is not None and gone_at <= state.now:
             state.attempt.finish(silo, MemberProgress.REMOVED)
 
 
-def _stop_those_that_go_on(state: State) -> None:
+def _cancel_stragglers(state: State) -> None:
     """Cancel the tasks of members that still train for a closed round, because no other round will need them."""
     attempt = state.attempt
     if attempt is not None and attempt.continues:
@@ -239,33 +248,34 @@ def _stop_those_that_go_on(state: State) -> None:
 # ---- while a round is open
 
 
-def _while_training(state: State) -> bool:
+def _step_training(state: State) -> bool:
     attempt = state.attempt
     assert attempt is not None
-    interruption = _interruption(state, attempt)
+    interruption = _find_interruption(state, attempt)
     if interruption is not None:
         _cancel_training(state, attempt)
-        abandon(state, attempt, interruption, _outcomes(state, attempt, deadline=False), counted=False)
+        abandon(state, attempt, interruption, _count_outcomes(state, attempt, deadline=False), counted=False)
         return True
     if attempt.other_tasks:
         _end_overdue_tasks(state, attempt)
     if attempt.standby:
         replace_finished(state, attempt)
-    awaited = reversed(attempt.training)  # from its start, a dict walks over the places of all that have answered
-    verdict = attempt.verdict(state.terms, state.now, state.membership.all_gone_at(awaited), state.membership)
+    # This is for speed. Members mostly answer in order, and iterating a dict forwards passes all its deleted slots.
+    awaited = reversed(attempt.training)
+    verdict = attempt.verdict(state.settings, state.now, state.membership.all_gone_at(awaited), state.membership)
     if verdict is not None:
         _close_attempt(state, attempt, verdict)
         return True
     if attempt.other_tasks or state.now >= attempt.wrap_up_at:
-        _wrap_up(state, attempt)
+        _send_due_wrap_ups(state, attempt)
     return False
 
 
-def _wrap_up(state: State, attempt: Attempt) -> None:
+def _send_due_wrap_ups(state: State, attempt: Attempt) -> None:
     while due := [task for task in attempt.next_to_wrap_up() if state.now >= task.wrap_up_at]:
         for task in due:
             task.wrapped_up = True
-            for silo in attempt.doing(task):
+            for silo in attempt.list_members_on(task):
                 state.send_wrap_up(silo, task)
 
 
@@ -273,34 +283,35 @@ def _end_overdue_tasks(state: State, attempt: Attempt) -> None:
     """Give up the members that have a task of their own for which the time is up."""
     while attempt.other_tasks and state.now >= attempt.other_tasks[0].overdue_at:
         task = attempt.other_tasks.pop(0)
-        for silo in attempt.doing(task):
+        for silo in attempt.list_members_on(task):
             state.send_cancel(silo, task.round, task.number, evaluation=False)
             attempt.finish(silo, MemberProgress.LATE)
 
 
-def _interruption(state: State, attempt: Attempt) -> str | None:
+def _find_interruption(state: State, attempt: Attempt) -> str | None:
     """Returns the reason for which the open attempt has to be abandoned now, whatever its members do."""
     if state.end is not None:
         return reasons.JOB_ENDED
-    if state.terms.suspended:
+    if state.settings.suspended:
         return reasons.SUSPENDED
-    if state.bound and not state.bound <= attempt.cohort.keys():
+    if state.required_cohort and not state.required_cohort <= attempt.cohort.keys():
         return reasons.COHORT_BOUND
-    return reasons.TOTAL_LOWERED if attempt.round > state.terms.total and not attempt.is_ending else None
+    return reasons.TOTAL_LOWERED if attempt.round > state.settings.total and not attempt.is_ending else None
 
 
 def _cancel_training(state: State, attempt: Attempt, *, repeats: bool = False) -> None:
     """``repeats``: another attempt at this round follows."""
     for silo in attempt.training:
-        task = attempt.giver(silo)
+        task = attempt.get_task(silo)
         same_work = repeats and state.membership.patient and task.round == attempt.round
         state.send_cancel(silo, task.round, task.number, evaluation=False, repeats=same_work)
 
 
 def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
+    """Carries out a verdict: asks for the commit, or abandons the attempt and decides whether the job goes on."""
     attempt.closed_at = state.now
-    attempt.continues = state.terms.buffered and verdict.commit and attempt.round < state.terms.total
-    outcomes = _outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
+    attempt.continues = state.settings.buffered and verdict.commit and attempt.round < state.settings.total
+    outcomes = _count_outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
         _cancel_training(state, attempt, repeats=not verdict.commit)
     if state.asks_every_silo() and not attempt.is_ending:
@@ -320,21 +331,22 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
     if state.end is None and scripts.have_ended(state, attempt):
-        state.end = scripts.end_after(state, attempt)
+        state.end = scripts.decide_end(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     # Under maxParticipations, other devices can take the place of those that have spent their budgets.
-    budgets_end_job = state.terms.noise is not None and not state.terms.max_participations
+    budgets_end_job = state.settings.noise is not None and not state.settings.max_participations
     if state.end is None and budgets_end_job and attempt.failed_by_budgets():
-        state.end = _budget_spent(state)
+        state.end = _end_for_spent_budget(state)
+    # Silos that are not eligible now will be later, so they do not use up maxConsecutiveAbandoned.
     excused = attempt.failed_by_ineligibility(
-        state.terms, deadline=verdict.deadline, connected=state.membership.is_connected
+        state.settings, deadline=verdict.deadline, connected=state.membership.is_connected
     )
     if excused:
         state.saved.returns.observe(outcomes)  # the next attempt invites more members
     abandon(state, attempt, verdict.reason, outcomes, counted=not excused)
 
 
-def _outcomes(state: State, attempt: Attempt, *, deadline: bool) -> do.RoundOutcomes:
+def _count_outcomes(state: State, attempt: Attempt, *, deadline: bool) -> do.RoundOutcomes:
     membership = state.membership
     outcomes = attempt.outcomes(deadline=deadline, connected=membership.is_connected, queued=membership.queued())
     absent = membership.quorum_member_count() - outcomes.invited if state.asks_every_silo() else 0
@@ -352,7 +364,7 @@ def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutco
     saved = state.saved
     saved.returns.observe(outcomes)
     saved.abandoned += 1
-    if saved.abandoned >= state.terms.max_consecutive_abandoned and state.end is None:
+    if saved.abandoned >= state.settings.max_consecutive_abandoned and state.end is None:
         message = f"round {attempt.round} was abandoned {saved.abandoned} times in a row, the last time: {reason}"
         causes = failure_causes(state.job, attempt, outcomes)
         if causes:
@@ -369,9 +381,9 @@ def _evaluate_or_release(state: State) -> bool:
         release(state)
         return True
     membership = state.membership
-    if state.terms.suspended or membership.members is None or state.awaits_starters():
+    if state.settings.suspended or membership.members is None or state.awaits_starters():
         return False
-    if state.terms.max_participations:
+    if state.settings.max_participations:
         return _has_unspent_evaluators(state) and _open_evaluation(state)
     wait_is_over = state.evaluate_at_once or state.now >= gathering_ends_at(state)
     all_available = membership.available_totals()[0] >= membership.quorum_member_count()
@@ -389,19 +401,19 @@ def _has_unspent_evaluators(state: State) -> bool:
 
 
 def _evaluation_due(state: State) -> bool:
-    every = state.terms.evaluate_every
+    every = state.settings.evaluate_every
     committed = state.saved.committed
-    return state.terms.may_evaluate and (committed % every == 0 or committed >= state.terms.total)
+    return state.settings.may_evaluate and (committed % every == 0 or committed >= state.settings.total)
 
 
 def _initial_evaluation_due(state: State) -> bool:
     """A job without rounds evaluates its initial model anyway, as its last one."""
-    is_asked = bool(state.job.spec.evaluation.initial) and state.terms.total > 0
-    return is_asked and state.terms.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
+    is_asked = bool(state.job.spec.evaluation.initial) and state.settings.total > 0
+    return is_asked and state.settings.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
 
 
 def _open_initial_evaluation(state: State) -> bool:
-    if not state.terms.has_budget_for_all_evaluations:
+    if not state.settings.has_budget_for_all_evaluations:
         # One more repeat would spend what is planned for the last model, whose metrics matter more.
         state.saved.initial = InitialEvaluation(is_missing=True)
         state.saved.evaluated = 0
@@ -416,22 +428,22 @@ def _awaits_eligible_silos(state: State, evaluation: EvaluationAttempt) -> bool:
     It is the job's first task, so only its answers have told the server which silos are not eligible.
     """
     may_repeat = evaluation.is_initial and state.end is None and state.job.spec.pool is None
-    return may_repeat and evaluation.failed_by_ineligibility(state.terms.quorum)
+    return may_repeat and evaluation.failed_by_ineligibility(state.settings.quorum)
 
 
 def _open_evaluation(state: State) -> bool:
-    busy = state.going_on()
+    busy = state.get_stragglers()
     # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
     cohort = frozenset(state.membership.evaluators(busy)) | state.membership.just_left(state.now).difference(busy)
-    deadline = state.now + state.terms.evaluation_timeout
+    deadline = state.now + state.settings.evaluation_timeout
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
-    evaluation.timeout = state.terms.evaluation_timeout
+    evaluation.timeout = state.settings.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
     if evaluation.is_initial and state.evaluation is not None:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
-    if state.terms.noise is not None:
+    if state.settings.noise is not None:
         state.saved.evaluations += 1
         state.unsaved = True
     state.evaluate_at_once = False
@@ -442,13 +454,13 @@ def _open_evaluation(state: State) -> bool:
     return True
 
 
-def _while_evaluating(state: State) -> bool:
+def _step_evaluating(state: State) -> bool:
     """Close the evaluation when it is over or the job ends. A suspension interrupts it; it is repeated afterwards."""
     evaluation = state.evaluation
     assert evaluation is not None
     ends_at = evaluation.ends_at(state.membership.all_gone_at(evaluation.awaited))
     over = state.end is not None or state.now >= ends_at
-    if not over and not state.terms.suspended:
+    if not over and not state.settings.suspended:
         return False
     for silo in sorted(evaluation.awaited):
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
@@ -460,7 +472,7 @@ def _while_evaluating(state: State) -> bool:
         if state.unmasking:
             state.actions.append(do.Unmask(evaluation.round, evaluation.attempt, True, frozenset(evaluation.counted)))
         else:
-            state.actions.append(judging.closing(state, evaluation))
+            state.actions.append(judging.close_evaluation(state, evaluation))
     else:
         state.gather()
     return True
@@ -495,13 +507,14 @@ def next_wake(state: State) -> float | None:
     if state.saved.outcome:
         return None
     moments: list[float] = []
-    if state.end is None and not state.terms.suspended:
-        moments.append(state.now + state.terms.active_deadline - state.saved.active_seconds)
-    if state.phase is Phase.GATHERING and not state.terms.suspended:
+    if state.end is None and not state.settings.suspended:
+        moments.append(state.now + state.settings.active_deadline - state.saved.active_seconds)
+    if state.phase is Phase.GATHERING and not state.settings.suspended:
         moments.append(gathering_ends_at(state))
-        moments += [] if state.ledgers_asked is None else [state.ledgers_asked + preflight.LEDGER_SECONDS]
+        if state.ledgers_asked is not None:
+            moments.append(state.ledgers_asked + preflight.LEDGER_SECONDS)
     elif state.phase is Phase.TRAINING and state.attempt is not None:
-        moments += state.attempt.wakes(state.membership.all_gone_at(state.attempt.training))
+        moments += state.attempt.list_wake_times(state.membership.all_gone_at(state.attempt.training))
     elif state.phase is Phase.EVALUATING and state.evaluation is not None:
         moments.append(state.evaluation.ends_at(state.membership.all_gone_at(state.evaluation.awaited)))
     return min((moment for moment in moments if moment > state.now), default=None)
@@ -513,11 +526,11 @@ def failure_causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes)
     Returns text like ``in 2 silos …; in 1 silo …``; empty if no member of the cohort failed.
     """
     return "; ".join(
-        f"in {count} silo{'' if count == 1 else 's'} {cause}" for count, cause in _causes(job, attempt, outcomes)
+        f"in {count} silo{'' if count == 1 else 's'} {cause}" for count, cause in _count_causes(job, attempt, outcomes)
     )
 
 
-def _causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Iterator[tuple[int, str]]:
+def _count_causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Iterator[tuple[int, str]]:
     declined = Counter(
         member.reason for member in attempt.cohort.values() if member.progress is MemberProgress.DECLINED
     )

@@ -53,13 +53,13 @@ def view_of(state: State, now: float) -> View:
     deadline = _deadline(state)
     reason, message = _explain(state, now)
     round, attempt, invited = _current_round(state)
-    noise = state.terms.noise
-    seconds_to_end = _seconds_to_end(state, now)
+    noise = state.settings.noise
+    seconds_to_end = _estimate_seconds_to_end(state, now)
     return View(
         phase=_phase(state),
         round=round,
         attempt=attempt,
-        total=state.terms.total,
+        total=state.settings.total,
         invited=invited,
         connected=state.membership.connected_count(),
         members=state.membership.member_count(),
@@ -67,51 +67,52 @@ def view_of(state: State, now: float) -> View:
         reason=reason,
         message=message,
         epsilon=noise.spent(state.saved.trainings, state.saved.evaluations) if noise else None,
-        warnings=_warnings(state),
+        warnings=_collect_warnings(state),
         seconds_to_end=seconds_to_end,
-        timeout=state.terms.timeout,
-        evaluation_timeout=state.terms.evaluation_timeout,
+        timeout=state.settings.timeout,
+        evaluation_timeout=state.settings.evaluation_timeout,
         rounds_without_a_silo=state.saved.attendance.rounds_without_a_silo,
         rounds_with_late_evaluations=state.saved.attendance.late_evaluations_in_a_row,
     )
 
 
-def _seconds_to_end(state: State, now: float) -> float | None:
+def _estimate_seconds_to_end(state: State, now: float) -> float | None:
     saved = state.saved
     pace = saved.pace.seconds_per_round
-    if pace is None or saved.outcome or state.terms.suspended:
+    if pace is None or saved.outcome or state.settings.suspended:
         return None
-    rounds_left = max(0, state.terms.total - saved.committed + saved.awaiting)
+    # A round's time includes its evaluation, so a committed round counts until it is released.
+    rounds_left = max(0, state.settings.total - saved.committed + saved.awaiting)
     if state.round_opened_at is None:
         return rounds_left * pace
     in_open_round = saved.active_seconds + max(0.0, now - state.now) - state.round_opened_at
     return max(0.0, rounds_left * pace - min(pace, in_open_round))
 
 
-def _warnings(state: State) -> dict[str, str]:
+def _collect_warnings(state: State) -> dict[str, str]:
     saved = state.saved
-    terms = state.terms
+    settings = state.settings
     ended = bool(saved.outcome)
-    warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=terms.timeout, ended=ended)
-    warnings |= attendance_warnings(saved.attendance, terms.timeout, terms.evaluation_timeout, ended=ended)
+    warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=settings.timeout, ended=ended)
+    warnings |= attendance_warnings(saved.attendance, settings.timeout, settings.evaluation_timeout, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)
     if _lacks_unspent_devices(state):
         warnings[POOL_TOO_SMALL] = (
-            f"{MAX_PARTICIPATIONS}: a round needs {terms.quorum} devices, and too few have participations left; "
+            f"{MAX_PARTICIPATIONS}: a round needs {settings.quorum} devices, and too few have participations left; "
             "bring in new devices, or start a job with a higher bound"
         )
     if saved.lost_rounds:
         warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
-    seconds_to_end = _seconds_to_end(state, state.now)
-    may_end_early = terms.has_script or state.job.spec.rounds.stop_when.metric is not None
+    seconds_to_end = _estimate_seconds_to_end(state, state.now)
+    may_end_early = settings.has_script or state.job.spec.rounds.stop_when.metric is not None
     if seconds_to_end is not None and saved.pace.overruns(
-        seconds_to_end, saved.active_seconds, terms.active_deadline, may_end_early=may_end_early
+        seconds_to_end, saved.active_seconds, settings.active_deadline, may_end_early=may_end_early
     ):
         unless = ", unless it stops early" if may_end_early else ""
         warnings[DEADLINE_TOO_NEAR] = (
-            f"spec.activeDeadlineSeconds: at the measured pace, the job fails after {terms.active_deadline:.0f} s and "
-            f"before round {terms.total}{unless}; raise it"
+            f"spec.activeDeadlineSeconds: at the measured pace, the job fails after {settings.active_deadline:.0f} s "
+            f"and before round {settings.total}{unless}; raise it"
         )
     return warnings
 
@@ -121,19 +122,19 @@ def _lacks_unspent_devices(state: State) -> bool:
 
     A real job goes on waiting, because its server cannot know whether other devices will come. A simulation ends.
     """
-    if state.terms.max_participations and state.saved.reason == reasons.BUDGET_SPENT:
+    if state.settings.max_participations and state.saved.reason == reasons.BUDGET_SPENT:
         return True
     spent = state.membership.spent_count()
-    if not spent or state.phase is not Phase.GATHERING or state.terms.suspended or state.saved.outcome == "Complete":
+    if not spent or state.phase is not Phase.GATHERING or state.settings.suspended or state.saved.outcome == "Complete":
         return False
     available, _ = state.membership.available_totals()
-    return available < state.terms.quorum <= available + spent and state.now >= transitions.gathering_ends_at(state)
+    return available < state.settings.quorum <= available + spent and state.now >= transitions.gathering_ends_at(state)
 
 
 def _phase(state: State) -> str:
     if state.saved.outcome:
         return state.saved.outcome
-    return "Suspended" if state.terms.suspended and state.phase is Phase.GATHERING else state.phase.value
+    return "Suspended" if state.settings.suspended and state.phase is Phase.GATHERING else state.phase.value
 
 
 def _deadline(state: State) -> float | None:
@@ -147,10 +148,16 @@ def _deadline(state: State) -> float | None:
 def _current_round(state: State) -> tuple[int, int, int]:
     """Returns round, attempt and the number of invited members."""
     if state.phase in (Phase.TRAINING, Phase.CLOSING) and state.attempt is not None:
+        # The attempt that only ends the scripts is shown as a part of the last round.
         return state.attempt.round - state.attempt.is_ending, state.attempt.number, len(state.attempt.cohort)
     if state.phase in (Phase.EVALUATING, Phase.RELEASING) and state.evaluation is not None:
         return state.evaluation.round, state.evaluation.attempt, state.evaluation.invited
-    if state.saved.awaiting or state.saved.outcome or state.saved.ending or state.saved.committed >= state.terms.total:
+    if (
+        state.saved.awaiting
+        or state.saved.outcome
+        or state.saved.ending
+        or state.saved.committed >= state.settings.total
+    ):
         return state.saved.committed, state.saved.committed_attempt, 0
     return state.saved.committed + 1, state.saved.attempt, 0
 
@@ -174,22 +181,23 @@ def _explain(state: State, now: float) -> tuple[str, str]:
 
 
 def _explain_waiting(state: State, now: float) -> tuple[str, str]:
-    if state.terms.suspended:
+    if state.settings.suspended:
         return reasons.SUSPENDED, "spec.suspend is true"
     member = "device" if state.job.spec.pool else "silo"
     if state.membership.members is None:
         return reasons.WAITING_FOR_MEMBER_LIST, "the list of silos is not known yet"
-    awaited = preflight.awaited(state)
+    awaited = preflight.describe_wait(state)
     if awaited:
         return reasons.PREFLIGHT, awaited
     if state.awaits_ledgers:
         return reasons.WAITING_FOR_LEDGERS, "the preflight has passed, and the silos debit their privacy budgets"
-    missing = sum(not state.membership.is_available(silo) for silo in state.bound)
+    missing = sum(not state.membership.is_available(silo) for silo in state.required_cohort)
     if missing:
         why = "a sum over this model was unmasked before, and a second one over other silos would reveal an update"
-        return reasons.WAITING_FOR_SURVIVORS, f"{missing} of the {len(state.bound)} silos in it must come back: {why}"
+        required = len(state.required_cohort)
+        return reasons.WAITING_FOR_SURVIVORS, f"{missing} of the {required} silos in it must come back: {why}"
     available = state.membership.available()
-    quorum = state.terms.quorum
+    quorum = state.settings.quorum
     connected = len(state.membership.connected().keys() - state.membership.outside_quorum)
     if connected < quorum:
         gathering = now < transitions.gathering_ends_at(state)
@@ -201,9 +209,9 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
     if len(available) < quorum:
         message = f"{len(available)} of {connected} connected {member}s are eligible; a round needs {quorum}"
         return reasons.QUORUM_NOT_ELIGIBLE, message
-    if sum(available.values()) < state.terms.min_examples:
-        least = f"privacy.minExamples ({state.terms.min_examples})"
-        message = f"the connected {member}s hold fewer examples together than {least}; bring in more, or lower it"
+    if sum(available.values()) < state.settings.min_examples:
+        threshold = f"privacy.minExamples ({state.settings.min_examples})"
+        message = f"the connected {member}s hold fewer examples together than {threshold}; bring in more, or lower it"
         return reasons.TOO_FEW_EXAMPLES, message
     members = state.membership.member_count()
     message = f"{state.membership.connected_count()} of {members} {member}s are connected"

@@ -63,25 +63,25 @@ def warnings_of(
 ) -> dict[str, str]:
     """Returns the warnings about updates and the loss, by their kinds. ``timeout``: the round's, as edited."""
     rounds = job.spec.rounds
-    found = {}
+    warnings = {}
     if work.had_no_full_update and rounds.partial_updates == "Rescale":
-        found[EXTRAPOLATED] = (
+        warnings[EXTRAPOLATED] = (
             "spec.rounds.partialUpdates: in a round in which no silo did all its steps, Rescale goes beyond every "
             "silo's model, which can ruin it; use AsIs"
         )
     if work.timeout_too_short:
-        found[TIMEOUT_TOO_SHORT] = (
+        warnings[TIMEOUT_TOO_SHORT] = (
             f"spec.rounds.timeoutSeconds: {timeout:.0f} is too short: round after round, most updates were "
             "cut short; raise it, or train less in a round"
         )
     if ended and work.partial:
-        found[UPDATES_CUT_SHORT] = f"{work.partial:,} of {work.updates:,} updates were cut short"
+        warnings[UPDATES_CUT_SHORT] = f"{work.partial:,} of {work.updates:,} updates were cut short"
     if ended and losses.rise:
         remedy = "set spec.model.keep: {metric: loss} to keep the best model"
         if job.spec.model.keep:
             remedy = "spec.model.keep has kept the best model"
-        found[LOSS_ROSE] = f"{losses.rise}; {remedy}. {IF_EARLY}"
-    return found
+        warnings[LOSS_ROSE] = f"{losses.rise}; {remedy}. {IF_EARLY}"
+    return warnings
 
 
 def attendance_warnings(

@@ -347,7 +347,7 @@ class Simulator:
             "clock": self.now,
             "round": self.version,
             "server": {**state, "board": {"best": self.best}},
-            "interlude": self._engine.interlude(),
+            "interlude": self._engine.export_transient_state(),
             "members": self._members.to_json(),
             "network": self._network.to_json(),
             "pending": pending,
@@ -376,7 +376,7 @@ class Simulator:
         self._members.restore(values["members"])
         self.silos = _silo_table(self.clients.plan, values.get("silos"))
         self._coordinate(values["server"])
-        self._engine.restore_interlude(values["interlude"])
+        self._engine.restore_transient_state(values["interlude"])
 
 
 def _silo_table(plan: SimulationPlan, saved: Mapping[str, Any] | None) -> SiloTable:

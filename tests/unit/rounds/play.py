@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from manifests import job_manifest, silo_entries
 
@@ -15,6 +15,14 @@ from umbel.rounds.engine import Engine
 from umbel.rounds.members.membership import Membership
 
 A = TypeVar("A")
+
+
+class Steps(NamedTuple):
+    done: int
+    planned: int  # 0 if unknown
+
+
+ALL_STEPS = Steps(done=5, planned=5)
 
 
 def job(silos: int = 4, **spec: Any) -> FederatedJob:
@@ -94,12 +102,12 @@ class Play:
         round: int | None = None,
         attempt: int | None = None,
         epoch: int | None = None,
-        steps: tuple[int, int] = (5, 5),
+        steps: Steps = ALL_STEPS,
         gradients: bool = False,
     ) -> list[do.Action]:
         view = self.engine.view(self.now)
         token = (epoch or self.epoch, round or view.round, attempt or view.attempt)
-        return self.tell(ev.UpdateArrived(silo, *token, *steps, gradients, 1.0, {}))
+        return self.tell(ev.UpdateArrived(silo, *token, *steps, gradients, norm=1.0, scalars={}))
 
     def updates(self, *silos: str) -> list[do.Action]:
         seen = len(self.done)
@@ -121,7 +129,7 @@ class Play:
     def evaluate(self, *silos: str) -> list[do.Action]:
         seen, view = len(self.done), self.engine.view(self.now)
         for silo in silos:
-            self.tell(ev.EvaluationArrived(silo, self.epoch, view.round, view.attempt, 5, {}))
+            self.tell(ev.EvaluationArrived(silo, self.epoch, view.round, view.attempt, examples=5, metrics={}))
         return self.done[seen:]
 
     # ---- answers to actions
@@ -162,6 +170,19 @@ class Play:
         """Restart the server process from a snapshot, by default from the current one."""
         kept = self.engine.snapshot() if snapshot is None else snapshot
         return Play(the_job or self.job, snapshot=kept, epoch=self.epoch + 1, now=self.now + 5)
+
+
+def make_outcomes(*, invited: int, **counts: Any) -> do.RoundOutcomes:
+    """Returns the outcomes of an attempt. Counts that are left out are 0."""
+    zeros = {"full": 0, "partial": 0, "declined": 0, "rejected": {}, "timed_out": 0, "lost": 0}
+    return do.RoundOutcomes(invited=invited, **(zeros | counts))
+
+
+def make_full_update(silo: str, *, round: int) -> ev.UpdateArrived:
+    """Returns an update for the first attempt at a round, in the server's first epoch."""
+    return ev.UpdateArrived(
+        silo, epoch=1, round=round, attempt=1, steps_done=5, steps_planned=5, gradients=False, norm=1.0, scalars={}
+    )
 
 
 def of(actions: list[do.Action], kind: type[A]) -> list[A]:

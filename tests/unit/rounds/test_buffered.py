@@ -6,7 +6,7 @@ import gc
 import math
 
 import pytest
-from unit.rounds.play import Play, job, kinds, last, of, only
+from unit.rounds.play import Play, Steps, job, kinds, last, make_full_update, of, only
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -29,6 +29,7 @@ def opened(partial: str = "AsIs", **spec: object) -> Play:
         "graceSeconds": 10,
     }
     play = Play(job(6, rounds=rounds, **spec))
+    # Without the suspension, the round could open before all have joined.
     play.tell(ev.Suspended())
     play.join_all()
     play.tell(ev.Resumed())
@@ -59,7 +60,7 @@ def test_partial_work_is_rescaled_as_well() -> None:
     play = opened("Rescale", evaluation={"everyRounds": 0})
     play.updates("s0", "s1", "s2")
     play.committed()
-    late = only(play.update("s3", round=1, attempt=1, steps=(5, 10)), do.Fold)
+    late = only(play.update("s3", round=1, attempt=1, steps=Steps(done=5, planned=10)), do.Fold)
     assert late.rescale == pytest.approx(2 / math.sqrt(2))
 
 
@@ -73,9 +74,9 @@ def test_an_update_counts_once(play: Play) -> None:
 
 def test_an_update_that_comes_between_two_rounds_is_early(play: Play) -> None:
     play.updates("s0", "s1", "s2")
-    arrived = ev.UpdateArrived("s3", 1, 1, 1, 5, 5, False, 1.0, {})
+    arrived = make_full_update("s3", round=1)
     assert play.engine.is_early(arrived)
-    assert play.engine.check_upload("s3", 1, 1, 1) is None
+    assert play.engine.check_upload("s3", epoch=1, round=1, attempt=1) is None
     assert only(play.tell(arrived), do.Reject).code == "TRY_AGAIN"
     play.committed()
     assert not play.engine.is_early(arrived)
@@ -117,7 +118,7 @@ def test_training_members_do_not_evaluate() -> None:
     play.updates("s0", "s1", "s2")
     assert only(play.committed(), do.OpenEvaluation).cohort == {"s0", "s1", "s2"}
     play.decline("s3", evaluation=True)  # it has no part in the evaluation
-    assert play.engine.check_upload("s3", 1, 1, 1) is None
+    assert play.engine.check_upload("s3", epoch=1, round=1, attempt=1) is None
 
 
 def test_earlier_attempts_are_forgotten() -> None:
@@ -153,7 +154,7 @@ def test_training_is_cancelled_if_no_round_follows(play: Play, event: ev.Event) 
     play.tell(event)
     cancelled = of(play.committed(), do.SendCancel)
     assert {(cancel.silo, cancel.round) for cancel in cancelled} == {("s3", 1), ("s4", 1), ("s5", 1)}
-    assert play.engine.check_upload("s3", 1, 1, 1) == ("ROUND_CLOSED", "")
+    assert play.engine.check_upload("s3", epoch=1, round=1, attempt=1) == ("ROUND_CLOSED", "")
 
 
 def test_a_failed_checkpoint_does_not_make_running_work_stale(play: Play) -> None:
@@ -186,9 +187,11 @@ def test_as_many_members_train_at_all_times() -> None:
     training = of(play.done, do.SendTask)
     for number in range(60):
         play.wait(1)
-        task, bound = training.pop(number * 5 % 6), last(play.done, do.OpenRound).cohort
+        # The index goes 0, 5, 4, 3 …, so that both old and new tasks finish.
+        task = training.pop(number * 5 % 6)
+        announced_cohort = last(play.done, do.OpenRound).cohort
         actions = play.update(task.silo, round=task.round, attempt=task.attempt)
-        assert only(actions, do.Fold).silo in bound
+        assert only(actions, do.Fold).silo in announced_cohort
         training += of(play.committed() if of(actions, do.Commit) else actions, do.SendTask)
         assert len({task.silo for task in training}) == len(training) == 6
 

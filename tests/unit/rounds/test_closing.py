@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
-from unit.rounds.play import Play, job, kinds, last, of, only
+from unit.rounds.play import Play, Steps, job, kinds, last, make_outcomes, of, only
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -22,17 +24,18 @@ def test_reaching_the_goal_commits_at_once(play: Play) -> None:
     assert kinds(play.updates("s0", "s1", "s2")) == ["Fold"] * 3
     actions = play.update("s3")
     assert kinds(actions) == ["Fold", "Commit"]
-    assert only(actions, do.Commit).outcomes == do.RoundOutcomes(4, 4, 0, 0, {}, 0, 0)
+    assert only(actions, do.Commit).outcomes == make_outcomes(invited=4, full=4)
 
 
 def test_a_member_that_still_trains_when_the_goal_is_reached_is_cancelled_without_blame() -> None:
     play = Play(job(5, rounds={"updates": 3, "overSelection": 2}, evaluation={"everyRounds": 0}))
+    # Without the suspension, the round would open with the first three that join.
     play.tell(ev.Suspended())
     play.join_all()
     play.tell(ev.Resumed())
     actions = play.updates("s0", "s1", "s2")
     assert {c.silo for c in of(actions, do.SendCancel)} == {"s3", "s4"}
-    assert only(actions, do.Commit).outcomes == do.RoundOutcomes(5, 3, 0, 0, {}, 0, 0)
+    assert only(actions, do.Commit).outcomes == make_outcomes(invited=5, full=3)
 
 
 def test_a_round_with_its_quorum_closes_when_the_other_members_have_declined(play: Play) -> None:
@@ -108,7 +111,7 @@ def test_at_the_deadline_fewer_than_the_quorum_abandon(play: Play) -> None:
     play.updates("s0", "s1")
     abandoned = only(play.wait(100), do.Abandon)
     assert (abandoned.reason, abandoned.counted) == (reasons.QUORUM_NOT_REACHED, True)
-    assert abandoned.outcomes == do.RoundOutcomes(4, 2, 0, 0, {}, 2, 0)
+    assert abandoned.outcomes == make_outcomes(invited=4, full=2, timed_out=2)
 
 
 def test_a_quorum_with_too_few_examples_is_abandoned() -> None:
@@ -218,14 +221,14 @@ def test_an_update_of_a_member_that_is_not_invited_is_rejected() -> None:
 
 
 def test_an_upload_that_begins_gets_the_same_answer_as_a_whole_one(play: Play) -> None:
-    ask = play.engine.check_upload
-    assert ask("s0", 1, 1, 1) is None
-    assert ask("stranger", 1, 1, 1) == ("REJECTED", "NOT_IN_COHORT")
-    assert ask("s0", 1, 1, 2) == ("ROUND_CLOSED", "")
+    check_upload = partial(play.engine.check_upload, epoch=1, round=1, attempt=1)
+    assert check_upload("s0") is None
+    assert check_upload("stranger") == ("REJECTED", "NOT_IN_COHORT")
+    assert check_upload("s0", attempt=2) == ("ROUND_CLOSED", "")
     play.update("s0")
-    assert ask("s0", 1, 1, 1) == ("ACCEPTED", "")
+    assert check_upload("s0") == ("ACCEPTED", "")
     play.decline("s1")
-    assert ask("s1", 1, 1, 1) == ("ROUND_CLOSED", "")
+    assert check_upload("s1") == ("ROUND_CLOSED", "")
 
 
 def test_a_truncated_upload_may_be_repeated(play: Play) -> None:
@@ -251,35 +254,35 @@ def test_an_invalid_repeat_does_not_remove_the_accepted_update(play: Play) -> No
 @pytest.mark.parametrize(
     ("steps", "gradients", "rescale"),
     [
-        ((5, 5), False, 1.0),
-        ((2, 5), False, 2.5),
-        ((1, 50), False, 4.0),
-        ((0, 5), False, 4.0),
-        ((3, 0), False, 1.0),
-        ((2, 5), True, 1.0),
+        (Steps(done=5, planned=5), False, 1.0),
+        (Steps(done=2, planned=5), False, 2.5),
+        (Steps(done=1, planned=50), False, 4.0),
+        (Steps(done=0, planned=5), False, 4.0),
+        (Steps(done=3, planned=0), False, 1.0),
+        (Steps(done=2, planned=5), True, 1.0),
     ],
     ids=["whole", "partial", "capped", "nothing done", "plan unknown", "gradients"],
 )
-def test_partial_work_is_rescaled(steps: tuple[int, int], gradients: bool, rescale: float) -> None:
+def test_partial_work_is_rescaled(steps: Steps, gradients: bool, rescale: float) -> None:
     play = Play(job(rounds={"partialUpdates": "Rescale"}))
     play.join_all()
     assert only(play.update("s0", steps=steps, gradients=gradients), do.Fold).rescale == rescale
 
 
 def test_partial_work_is_not_rescaled_by_default(play: Play) -> None:
-    assert only(play.update("s0", steps=(2, 5)), do.Fold).rescale == 1.0
+    assert only(play.update("s0", steps=Steps(done=2, planned=5)), do.Fold).rescale == 1.0
 
 
 def test_partial_work_is_refused() -> None:
     play = Play(job(rounds={"partialUpdates": "Refuse"}))
     play.join_all()
-    assert play.update("s0", steps=(2, 5)) == [do.Reject("s0", "REJECTED", "PARTIAL_REFUSED")]
+    assert play.update("s0", steps=Steps(done=2, planned=5)) == [do.Reject("s0", "REJECTED", "PARTIAL_REFUSED")]
     play.updates("s1", "s2", "s3")
     assert last(play.done, do.Commit).outcomes.rejected == {"PARTIAL_REFUSED": 1}
 
 
 def test_full_and_partial_updates_are_counted_separately(play: Play) -> None:
-    play.update("s0", steps=(2, 5))
+    play.update("s0", steps=Steps(done=2, planned=5))
     outcomes = only(play.updates("s1", "s2", "s3"), do.Commit).outcomes
     assert (outcomes.full, outcomes.partial) == (3, 1)
 

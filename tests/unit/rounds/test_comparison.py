@@ -13,7 +13,7 @@ from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 
 ALL = ""  # in place of the silo that is missing
-Course = list[tuple[str, float]]
+Course = list[tuple[str, float]]  # for each round: the silo that does not evaluate, and the loss
 
 
 def started(**stop: Any) -> Play:
@@ -55,14 +55,15 @@ def test_a_silo_that_is_not_even_connected_is_missing() -> None:
     ],
 )
 def test_the_best_model_is_chosen_over_the_same_silos_across_restarts(course: Course, expected: int, nan: bool) -> None:
-    play, best, kept = started(), {}, 0
+    play = started()
+    best, best_round = {}, 0
     for missing, loss in course:
         closed = one_round(play, missing, loss, nan=nan)
         if value := describe_if_best(play.job, {"loss": loss}, best, closed.comparison):
-            best, kept = value, closed.round
+            best, best_round = value, closed.round
         play = play.restart()
         play.join_all()
-    assert kept == expected
+    assert best_round == expected
 
 
 def test_the_remaining_members_are_the_reference_after_one_was_removed() -> None:
@@ -97,6 +98,7 @@ def test_a_model_that_may_become_a_file_is_sent_exactly(model: dict[str, Any], v
     play.join_all()
     for _ in range(5):
         play.whole_round()
+    # An evaluation gets the model of its round, and a training that of the round before.
     sent = {(task.round if task.evaluation else task.round - 1, task.exact) for task in of(play.done, do.SendTask)}
     assert sent == {(version, version in versions) for version in range(6)}
 
@@ -111,17 +113,18 @@ def test_a_model_that_may_become_a_file_is_sent_exactly(model: dict[str, Any], v
     ],
 )
 def test_under_masks_the_evaluators_and_the_number_with_a_value_decide(course: Course, expected: list[str]) -> None:
+    """Here a course has, in place of each loss, the number of silos that report one."""
     play = Play(job(model={"keep": {"metric": "loss"}}, rounds={"total": 9}), masked=True)
     play.join_all()
-    found = []
-    for missing, having in course:
+    comparisons = []
+    for missing, reporters in course:
         play.updates(*last(play.done, do.OpenRound).cohort)
-        play.tell(ev.Unmasked(0, 0, 0))
+        play.tell(ev.Unmasked(partial=0, planned_steps=0, planning=0))
         silos = {task.silo for task in of(play.committed(), do.SendTask)} - {missing}
         play.evaluate(*silos)
         if missing:
             play.decline(missing, evaluation=True)
-        play.tell(ev.EvaluationUnmasked(frozenset(silos), {"loss": having}))
-        found.append(last(play.done, do.CloseEvaluation).comparison)
+        play.tell(ev.EvaluationUnmasked(frozenset(silos), {"loss": reporters}))
+        comparisons.append(last(play.done, do.CloseEvaluation).comparison)
         play.evaluated(loss=1.0)
-    assert found == expected
+    assert comparisons == expected

@@ -102,8 +102,7 @@ def test_a_declined_invitation_lowers_the_return_rate(reason: str) -> None:
     """This also holds for an abandoned attempt: the next one invites more members."""
     play = Play(job(8, rounds={"total": 3, "updates": 3, "quorum": 3}, evaluation={"everyRounds": 0}))
     play.join_all()
-    returns = play.engine.snapshot
-    assert returns()["returns"]["resolved"] == 0
+    assert play.engine.snapshot()["returns"]["resolved"] == 0
     first = last(play.done, do.OpenRound).cohort
     assert len(first) < 8
     for silo in first:
@@ -111,7 +110,7 @@ def test_a_declined_invitation_lowers_the_return_rate(reason: str) -> None:
         play.declare(silo)
         if of(play.done, do.Abandon):
             break
-    after = returns()["returns"]
+    after = play.engine.snapshot()["returns"]
     assert after["returned"] == 0
     assert after["resolved"] >= 1
     assert len(last(play.done, do.OpenRound).cohort) > len(first)

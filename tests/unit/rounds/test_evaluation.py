@@ -28,7 +28,9 @@ def test_every_connected_member_evaluates_the_new_model() -> None:
     play.leave("s0")
     play.wait(15)
     actions = play.committed()
-    assert only(actions, do.OpenEvaluation) == do.OpenEvaluation(1, 1, frozenset({"s1", "s2", "s3", "s4"}))
+    assert only(actions, do.OpenEvaluation) == do.OpenEvaluation(
+        round=1, attempt=1, cohort=frozenset({"s1", "s2", "s3", "s4"})
+    )
     tasks = of(actions, do.SendTask)
     assert {t.silo for t in tasks} == {"s1", "s2", "s3", "s4"}
     assert {(t.round, t.evaluation, t.seconds_left) for t in tasks} == {(1, True, 120.0)}
@@ -83,7 +85,8 @@ def test_an_answer_counts_once_and_not_after_the_close() -> None:
     assert play.evaluate("s0") == [do.Reject("s0", "ACCEPTED", "")]
     play.wait(120)
     assert play.evaluate("s1") == [do.Reject("s1", "ROUND_CLOSED", "")]
-    assert play.tell(ev.EvaluationArrived("s1", 9, 1, 1, 5, {})) == [do.Reject("s1", "ROUND_CLOSED", "")]
+    other_epoch = ev.EvaluationArrived("s1", epoch=9, round=1, attempt=1, examples=5, metrics={})
+    assert play.tell(other_epoch) == [do.Reject("s1", "ROUND_CLOSED", "")]
 
 
 def test_the_round_is_released_after_its_evaluation_and_the_next_one_opens() -> None:
@@ -135,8 +138,9 @@ def test_total_0_evaluates_the_initial_model_and_ends() -> None:
 def test_total_0_fails_if_no_silo_evaluates(ending: str) -> None:
     play = Play(job(rounds={"total": 0}, evaluation={"timeoutSeconds": 30}))
     play.join_all()
-    for silo in ("s0", "s1", "s2", "s3") if ending == "declined" else ():
-        play.decline(silo, evaluation=True)
+    if ending == "declined":
+        for silo in ("s0", "s1", "s2", "s3"):
+            play.decline(silo, evaluation=True)
     play.wait(30)
     play.evaluated()
     assert (play.phase, play.reason) == ("Failed", reasons.NOTHING_EVALUATED)

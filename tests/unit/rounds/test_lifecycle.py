@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from unit.rounds.play import Play, job, kinds, last, of, only
+from unit.rounds.play import Play, Steps, job, kinds, last, of, only
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -38,7 +38,7 @@ def test_the_end_of_a_replaced_session_is_ignored() -> None:
 
 def test_an_older_session_that_is_reported_late_is_ended() -> None:
     play = open_round()
-    assert play.tell(ev.Joined("s0", 0, 10)) == [do.EndSession("s0", 0, "REPLACED")]
+    assert play.tell(ev.Joined("s0", session=0, examples=10)) == [do.EndSession("s0", 0, "REPLACED")]
     assert only(play.update("s0"), do.Fold).silo == "s0"
 
 
@@ -316,7 +316,7 @@ def test_a_round_that_needs_no_evaluation_is_released_right_after_a_restart() ->
 
 def test_the_snapshot_for_the_checkpoint_is_the_one_after_the_commit() -> None:
     play = open_round()
-    play.update("s0", steps=(2, 5))
+    play.update("s0", steps=Steps(done=2, planned=5))
     play.updates("s1", "s2", "s3")
     promised = play.engine.snapshot_after_commit()
     play.leave("s1")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from unit.rounds.play import Play, job, kinds, last, of, only
+from unit.rounds.play import Play, Steps, job, kinds, last, of, only
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -48,7 +48,7 @@ def test_with_fewer_examples_than_the_floor_no_round_opens() -> None:
     play.join_all()
     play.wait(60)
     assert (play.phase, play.reason) == ("Gathering", reasons.TOO_FEW_EXAMPLES)
-    assert of(play.tell(ev.Declared("s0", play.sessions["s0"], 70)), do.OpenRound)
+    assert of(play.tell(ev.Declared("s0", play.sessions["s0"], examples=70)), do.OpenRound)
 
 
 def test_a_member_that_left_long_ago_is_not_waited_for_again() -> None:
@@ -114,7 +114,7 @@ def test_over_selection_can_be_a_factor() -> None:
 def test_a_declared_number_applies_from_the_next_attempt() -> None:
     play = Play(job(evaluation={"everyRounds": 0}))
     play.join_all()
-    play.tell(ev.Declared("s0", play.sessions["s0"], 77))
+    play.tell(ev.Declared("s0", play.sessions["s0"], examples=77))
     assert only(play.update("s0"), do.Fold).examples == 10
     play.updates("s1", "s2", "s3")
     assert only(play.committed(), do.OpenRound).cohort["s0"] == 77
@@ -125,7 +125,7 @@ def test_an_attempt_opens_with_the_mean_of_the_planned_steps() -> None:
     play.join_all()
     assert last(play.done, do.OpenRound).planned_steps == 0
     for silo, planned in [("s0", 10), ("s1", 20), ("s2", 60), ("s3", 0)]:
-        play.update(silo, steps=(10, planned))
+        play.update(silo, steps=Steps(done=10, planned=planned))
     assert only(play.committed(), do.OpenRound).planned_steps == 30
 
 

@@ -65,6 +65,7 @@ def test_early_and_late_devices_have_the_same_chance_to_stay() -> None:
         pool = PoolMembership("phones", updates=40, waiting=40, rest=0.0, seed=seed, now=0.0)
         for number in range(400):
             pool.join(f"phones/{number}", number, 10)
+        # Count those that have stayed by the quarter in which they arrived.
         stayed.update(int(name.partition("/")[2]) // 100 for name in pool.available())
         assert len(pool.available()) == 40
     assert all(880 < count < 1120 for count in stayed.values()), stayed  # 1000 each, with a deviation of 27
@@ -123,6 +124,7 @@ def test_nothing_is_kept_about_a_device_that_has_left() -> None:
     it.join(*phones(1, 2, 3))
     it.whole_round()
     it.leave(*phones(1, 2, 3))
+    # Search the text of all attributes, so that a new one cannot keep a name unnoticed.
     held = repr({name: vars(value) if name == "_idle" else value for name, value in vars(pool).items()})
     assert "phones/1" in held  # it takes part in the open round
     assert "phones/10" not in held

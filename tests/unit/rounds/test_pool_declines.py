@@ -12,11 +12,11 @@ from .test_pool import phones, play
 def test_devices_that_have_declined_do_not_pile_up() -> None:
     """docs/hub/devices.md: "Up to `pool.waiting` devices stay connected"."""
     it = play(updates=3, waiting=10)
-    most = 0
+    peak_connected = 0
     for number in range(1000):
         it.join(*phones(number))
         if it.phase == "Training":
             for silo in last(it.done, do.OpenRound).cohort:
                 it.decline(silo, reason="DECLINE_NOT_ELIGIBLE")
-        most = max(most, it.engine.view(it.now).connected)
-    assert most <= 10 + 3
+        peak_connected = max(peak_connected, it.engine.view(it.now).connected)
+    assert peak_connected <= 10 + 3

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from unit.rounds.play import job
+from unit.rounds.play import job, make_full_update
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -32,7 +32,7 @@ class Everybody:
         return self.engine.handle(event, now)
 
     def train(self, silo: str, round: int = 1) -> list[do.Action]:
-        return self.tell(ev.UpdateArrived(silo, 1, round, 1, 5, 5, False, 1.0, {}))
+        return self.tell(make_full_update(silo, round=round))
 
 
 def opened(actions: Sequence[do.Action]) -> list[str]:
@@ -56,7 +56,7 @@ def test_a_simulated_round_closes_early_and_the_next_one_invites_others() -> Non
     first = opened(everybody.tell(ev.Tick()))
     *_, last = [everybody.train(silo) for silo in first[:5]]
     assert any(isinstance(action, do.Commit) for action in last)
-    second = opened(everybody.tell(ev.Committed(1, 1)))
+    second = opened(everybody.tell(ev.Committed(round=1, attempt=1)))
     assert not set(first) & set(second)
 
 
@@ -66,8 +66,8 @@ def test_clients_that_drop_out_are_not_waited_for() -> None:
     for silo in invited[:4]:
         everybody.train(silo)
     for silo in invited[4:]:
-        everybody.tell(ev.Left(silo, 1), 20.0)
-    (commit,) = [action for action in everybody.tell(ev.Tick(), 35.0) if isinstance(action, do.Commit)]
+        everybody.tell(ev.Left(silo, session=1), now=20.0)
+    (commit,) = [action for action in everybody.tell(ev.Tick(), now=35.0) if isinstance(action, do.Commit)]
     assert (commit.outcomes.full, commit.outcomes.lost) == (4, 2)
 
 

@@ -77,7 +77,7 @@ async def test_a_silo_that_crashes_in_each_preflight_gets_the_patience_only_once
 
 def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
     play, undebited = Play(job(preflight=True)), frozenset(["s0"])
-    play.tell(ev.PreflightChanged(frozenset(), {}, undebited))
+    play.tell(ev.PreflightChanged(running=frozenset(), failed={}, undebited=undebited))
     play.join("s0", "s1")
     assert play.reason == "WaitingForMembers"
     play.join("s2", "s3")
@@ -87,7 +87,7 @@ def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
 
 def test_round_1_does_not_wait_for_ever_for_a_silo_that_never_debits() -> None:
     play = Play(job(preflight=True))
-    play.tell(ev.PreflightChanged(frozenset(), {}, frozenset(["s3"])))
+    play.tell(ev.PreflightChanged(running=frozenset(), failed={}, undebited=frozenset(["s3"])))
     play.join("s0", "s1", "s2", "s3")
     play.wait(LEDGER_SECONDS - 1)
     assert not of(play.done, do.OpenRound)
@@ -97,9 +97,9 @@ def test_round_1_does_not_wait_for_ever_for_a_silo_that_never_debits() -> None:
 
 def test_a_silo_that_fails_after_the_others_have_debited_does_not_waste_their_budgets() -> None:
     play, early = Play(job(preflight=True)), frozenset(["s0", "s1", "s2"])
-    play.tell(ev.PreflightChanged(frozenset(), {}, early))
+    play.tell(ev.PreflightChanged(running=frozenset(), failed={}, undebited=early))
     play.join(*early)
     play.wait(120)
-    play.tell(ev.PreflightChanged(frozenset(), {"s3": "Data"}, frozenset()))
+    play.tell(changed(s3="Data"))
     assert of(play.done, do.OpenRound)
     assert not of(play.done, do.Finish)

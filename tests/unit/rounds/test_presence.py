@@ -29,14 +29,14 @@ def chosen(of: Population, count: int, round: int) -> set[int]:
 def test_the_number_of_present_clients_follows_the_hour() -> None:
     clock = Clock()
     presence = Presence(NIGHTS, 0.0, seed=1, clock=clock)
-    there = {client for client in range(5000) if presence.is_there(client)}
+    there = {client for client in range(5000) if presence.is_available(client)}
     assert len(there) == pytest.approx(1500, rel=0.1)
     assert presence.count(5000) == 1500
     clock.now = HOUR
-    others = {client for client in range(5000) if presence.is_there(client)}
+    others = {client for client in range(5000) if presence.is_available(client)}
     assert len(there & others) == pytest.approx(450, rel=0.25), "they are drawn anew"
     clock.now = 30 * HOUR  # six in the morning of the second day
-    assert (presence.count(5000), presence.is_there(min(there))) == (0, False)
+    assert (presence.count(5000), presence.is_available(min(there))) == (0, False)
 
 
 def test_only_present_clients_are_selected() -> None:
@@ -45,7 +45,7 @@ def test_only_present_clients_are_selected() -> None:
     presence = Presence(NIGHTS, 0.0, seed=1, clock=clock)
     cohort = chosen(members, 1000, 1)
     assert len(cohort) == 1000
-    assert all(map(presence.is_there, cohort))
+    assert all(map(presence.is_available, cohort))
 
 
 def test_nobody_is_selected_again_before_it_has_rested() -> None:

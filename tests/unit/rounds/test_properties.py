@@ -17,6 +17,7 @@ silo = st.sampled_from([*SILOS, "stranger"])
 rounds, attempts, session = st.integers(0, 3), st.integers(1, 3), st.integers(1, 12)
 examples, flag = st.integers(1, 20), st.booleans()
 
+# An alternative is listed twice so that it is drawn more often.
 event = st.one_of(
     st.builds(ev.Joined, silo, session, examples),
     st.builds(ev.Joined, silo, session, examples),
@@ -82,7 +83,7 @@ class Watched(Play):
     def answered(event: ev.Event, actions: list[do.Action]) -> None:
         answers = of(actions, do.Fold) + of(actions, do.Reject) + of(actions, do.CountEvaluation)
         asked = isinstance(event, ev.UpdateArrived | ev.EvaluationArrived)
-        assert len(answers) == asked
+        assert len(answers) == (1 if asked else 0)
 
     def check(self, action: do.Action) -> None:
         match action:
@@ -129,7 +130,7 @@ class Watched(Play):
             self.tell(ev.Resumed())
             self.tell(ev.MembersChanged(frozenset(SILOS)))
             self.join(*SILOS)
-        for silo in SILOS if what != "the shell answers" else ["s0"]:
+        for silo in SILOS:
             if what == "everybody updates":
                 self.act("update", silo, 5)
             elif what == "everybody evaluates":
@@ -142,6 +143,7 @@ class Watched(Play):
         view = self.engine.view(self.now)
         match what:
             case "update":
+                # An odd n answers the silo's own last task, which may be stale. An n below 5 gives a partial update.
                 token = self.tasks.get(silo, (1, 1)) if n % 2 else (view.round, view.attempt)
                 self.tell(ev.UpdateArrived(silo, 1, *token, min(n, 5), 5, False, 1.0, {}))
             case "evaluate":

@@ -89,7 +89,7 @@ def test_a_connected_member_does_not_count_as_queued() -> None:
     assert only(play.wait(0.1), do.Commit).outcomes.queued == 0
 
 
-def rounds_with_one_lost(*, told: bool) -> int:
+def count_next_cohort(*, reported_as_queued: bool) -> int:
     """Returns how many of twenty members are invited after a round in which two of five did not answer."""
     play = Play(job(20, rounds={"updates": 5}, evaluation=UNEVALUATED))
     play.join_all()
@@ -97,15 +97,15 @@ def rounds_with_one_lost(*, told: bool) -> int:
     away = list(opened.cohort)[3:]
     play.updates(*list(opened.cohort)[:3])
     play.leave(*away)
-    if told:
+    if reported_as_queued:
         queued(play, *away)
     play.wait(15)
     return len(only(play.committed(), do.OpenRound).cohort)
 
 
 def test_a_queued_member_does_not_lower_the_return_rate() -> None:
-    assert rounds_with_one_lost(told=True) == 5, "everybody who could come back has"
-    assert rounds_with_one_lost(told=False) > 8
+    assert count_next_cohort(reported_as_queued=True) == 5, "everybody who could come back has"
+    assert count_next_cohort(reported_as_queued=False) > 8
 
 
 def test_a_restarted_server_assumes_no_queue_until_it_is_told() -> None:

@@ -8,8 +8,8 @@ from math import comb
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from unit.rounds.play import make_outcomes
 
-from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.members.selection import invitations, select
 from umbel.rounds.return_rate import UNOBSERVED, ReturnRate
 
@@ -59,15 +59,17 @@ def test_uniform_selection_gives_equal_chances_and_by_examples_does_not() -> Non
 def test_the_return_rate_starts_at_a_default_and_follows_the_outcomes() -> None:
     rate = ReturnRate()
     assert rate.estimate == UNOBSERVED
-    rate.observe(RoundOutcomes(10, 5, 1, 1, {"NOT_FINITE": 1}, 1, 1))
+    rate.observe(
+        make_outcomes(invited=10, full=5, partial=1, declined=1, rejected={"NOT_FINITE": 1}, timed_out=1, lost=1)
+    )
     assert rate.estimate == pytest.approx(0.6)
     for _ in range(60):
-        rate.observe(RoundOutcomes(10, 10, 0, 0, {}, 0, 0))
+        rate.observe(make_outcomes(invited=10, full=10))
     assert rate.estimate > 0.99
     assert ReturnRate.from_json(rate.to_json()) == rate
 
 
 def test_members_that_the_goal_cut_off_do_not_lower_the_return_rate() -> None:
     rate = ReturnRate()
-    rate.observe(RoundOutcomes(10, 5, 0, 0, {}, 0, 0))
+    rate.observe(make_outcomes(invited=10, full=5))
     assert rate.estimate == 1.0

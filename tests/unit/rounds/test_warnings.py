@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 from unit.operator.hub.world import federated_job, record, started
+from unit.rounds.play import make_outcomes
 
 import umbel
 from umbel.job import parse, resolve
-from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import warnings_of
@@ -23,7 +23,7 @@ def rise(losses: list[float], silos: str = "", noise: float = 0.0) -> str:
     job = resolve(parse(federated_job()))
     stopping = EarlyStopping()
     for number, loss in enumerate(losses):
-        stopping.turn_to(silos[number] if silos else "all")
+        stopping.switch_silo_set(silos[number] if silos else "all")
         stopping.note_loss(number + 1, loss, noise)
         stopping.observe(job, {"loss": loss})
         stopping = EarlyStopping.from_json(json.loads(json.dumps(stopping.to_json())))
@@ -63,7 +63,7 @@ def test_updates_of_four_silos_that_were_cut_short(rule: str, partial: list[int]
     job = resolve(parse(federated_job(rounds={"partialUpdates": rule})))
     saved = SavedState()
     for count in partial:
-        saved.commit(1, [], RoundOutcomes(4, 4 - count, count, 0, {}, 0, 0))
+        saved.commit(attempt=1, planned=[], outcomes=make_outcomes(invited=4, full=4 - count, partial=count))
         saved = SavedState.from_json(saved.to_json())
     assert list(warnings_of(job, saved.partial_work, saved.stopping, timeout=100, ended=False)) == kinds
     at_the_end = warnings_of(job, saved.partial_work, saved.stopping, timeout=100, ended=True)

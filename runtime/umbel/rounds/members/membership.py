@@ -104,6 +104,7 @@ class Membership:
             self._restarts[silo] += 1
 
     def note_result(self, silo: str) -> None:
+        """A silo that has delivered a result is not in a crash loop, so its restarts count from zero again."""
         self._restarts.pop(silo, None)
 
     def _has_failed(self, silo: str) -> bool:
@@ -141,6 +142,7 @@ class Membership:
         """Called when a silo has joined. Returns whether that ends an outage of all silos.
 
         Each absent silo then has as much patience left as it had when the outage began, so a dead one has none.
+        If a silo left at 100, the last one at 130, and the first is back at 1000, it counts as absent since 970.
         """
         began = self._all_absent_since
         if began is None:
@@ -273,6 +275,7 @@ class Membership:
         return {silo for silo in absent if self.may_return(silo) and now < self._gone_at(silo)}
 
     def _gone_at(self, silo: str) -> float:
+        """Returns the time from which an absent member is no longer waited for."""
         patience = max(GONE_AFTER, self.patience if self.may_return(silo) else 0.0)
         return max(self._absent_since.get(silo, -math.inf) + patience, self._loading_ends_at(silo))
 

@@ -37,7 +37,8 @@ class Pace:
     Nobody knows how many devices there are. If more arrive than wanted, they are told to stay away for longer; if fewer
     do, for less long. The times that single devices get are spread, so that they do not all arrive together.
 
-    The schedule by which waiting devices are told to come back. ``wanted``: the number of devices for each round.
+    This is known as pace steering. ``wanted`` is the number of devices for each round. If it is 100 and 150 arrive, a
+    mean pause of 60 s becomes one of 90 s, and each device gets between 45 and 135 s.
     """
 
     def __init__(self, wanted: int, generator: random.Random) -> None:
@@ -111,19 +112,19 @@ class PoolMembership(Membership):
             self._spent.discard(silo)
             self._pace.arrived()
             self._seen += 1
-            self._keep(silo, examples)
+            self._add_idle(silo, examples)
             self._make_room()
         return replaced
 
     def declare(self, silo: str, session: int, examples: int) -> None:
         super().declare(silo, session, examples)
         if self._is_current(silo, session):
-            self._keep(silo, examples)
+            self._add_idle(silo, examples)
             self._make_room()
 
     def mark_ineligible(self, silo: str) -> None:
         super().mark_ineligible(silo)
-        self._drop(silo)
+        self._remove_idle(silo)
         session = self.sessions.get(silo)
         # The device may not have counted the task that it declines. In a new session it declares its count again.
         if session and (len(self.sessions) > self._waiting or session.participations_left is not None):
@@ -132,10 +133,10 @@ class PoolMembership(Membership):
     def mark_spent(self, silo: str) -> None:
         if silo in self.sessions:
             self._spent.add(silo)
-            self._drop(silo)
+            self._remove_idle(silo)
 
     def _count_participations(self, invited: Collection[str]) -> None:
-        """Counts as the devices will. Their own word could come after the next selection."""
+        """Charges each device one participation, as it will itself. Its report could come after the next selection."""
         for silo in invited:
             session = self.sessions[silo]
             if session.participations_left is not None:
@@ -145,7 +146,7 @@ class PoolMembership(Membership):
 
     def leave(self, silo: str, session: int, now: float) -> None:
         if self._is_current(silo, session):
-            self._drop(silo)
+            self._remove_idle(silo)
             super().leave(silo, session, now)
             self._forget(silo)
 
@@ -161,22 +162,24 @@ class PoolMembership(Membership):
         self._dismissed = []
         return dismissed
 
-    def _keep(self, silo: str, examples: int) -> None:
-        self._drop(silo)
+    def _add_idle(self, silo: str, examples: int) -> None:
+        self._remove_idle(silo)
         if silo not in self._spent and not (self._rest and silo in self._cohort):
             self._idle.add(silo, examples)
             self._examples += examples
 
-    def _drop(self, silo: str) -> None:
+    def _remove_idle(self, silo: str) -> None:
         self._examples -= self._idle.remove(silo)
 
     def _make_room(self) -> None:
         """Send a device without a task away if there are too many. Each has the same chance to stay."""
         if len(self._idle) <= self._waiting:
             return
-        leaving = [self._idle.newest, self._idle.other(self._generator)]
+        # Reservoir sampling: with 100 slots, the 400th arrival stays with probability 1/4, in place of a random one.
+        leaving = [self._idle.newest, self._idle.draw_other(self._generator)]
         if self._generator.random() * self._seen < self._waiting:
             leaving.reverse()
+        # A device with a task is never sent away. Then the second choice goes.
         for silo in leaving:
             if silo not in self._cohort and silo not in self._evaluating:
                 self._dismiss(silo, self._pace.seconds())
@@ -184,7 +187,7 @@ class PoolMembership(Membership):
 
     def _dismiss(self, silo: str, seconds: float) -> None:
         self._dismissed.append(EndSession(silo, self.sessions.pop(silo).number, "COME_BACK", seconds))
-        self._drop(silo)
+        self._remove_idle(silo)
         self._forget(silo)
 
     def _forget(self, silo: str) -> None:
@@ -235,7 +238,7 @@ class PoolMembership(Membership):
         self._absent_since = {silo: since for silo, since in self._absent_since.items() if silo in self._cohort}
         if self._rest:
             for silo in invited:
-                self._drop(silo)
+                self._remove_idle(silo)
         self._count_participations(invited)
         self._seen = len(self._idle)
         self._pace.round_opened()
@@ -244,8 +247,8 @@ class PoolMembership(Membership):
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns as many devices as a round wants updates. They may be those that have just trained."""
         barred = self._spent.union(busy)
-        there = [silo for silo, session in self.sessions.items() if session.eligible and silo not in barred]
-        self._evaluating = set(self._generator.sample(there, min(len(there), self._updates)))
+        candidates = [silo for silo, session in self.sessions.items() if session.eligible and silo not in barred]
+        self._evaluating = set(self._generator.sample(candidates, min(len(candidates), self._updates)))
         self._count_participations(sorted(self._evaluating))  # the order decides who is drawn later
         return self._evaluating
 
@@ -262,7 +265,7 @@ class DrawableDevices:
     def __init__(self) -> None:
         self.examples: dict[str, int] = {}
         self._order: list[str] = []
-        self._places: dict[str, int] = {}
+        self._indices: dict[str, int] = {}
 
     def __len__(self) -> int:
         return len(self._order)
@@ -271,7 +274,7 @@ class DrawableDevices:
     def newest(self) -> str:
         return self._order[-1]
 
-    def other(self, generator: random.Random) -> str:
+    def draw_other(self, generator: random.Random) -> str:
         """Returns any device but the newest."""
         return self._order[generator.randrange(len(self._order) - 1)]
 
@@ -282,20 +285,21 @@ class DrawableDevices:
     def restore(self, data: Mapping[str, Any]) -> None:
         self.examples = data["examples"]
         self._order = data["order"]
-        self._places = {silo: place for place, silo in enumerate(self._order)}
+        self._indices = {silo: index for index, silo in enumerate(self._order)}
 
     def add(self, silo: str, examples: int) -> None:
         self.examples[silo] = examples
-        self._places[silo] = len(self._order)
+        self._indices[silo] = len(self._order)
         self._order.append(silo)
 
     def remove(self, silo: str) -> int:
         """Returns its examples; 0 if it was not there."""
-        if silo not in self._places:
+        if silo not in self._indices:
             return 0
-        place = self._places.pop(silo)
+        # The last device fills the gap, so that a removal takes constant time.
+        index = self._indices.pop(silo)
         last = self._order.pop()
         if last != silo:
-            self._order[place] = last
-            self._places[last] = place
+            self._order[index] = last
+            self._indices[last] = index
         return self.examples.pop(silo)

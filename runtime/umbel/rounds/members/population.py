@@ -50,7 +50,7 @@ class Population(Membership):
         self._name = name
         self._examples = examples
         self._presence = presence
-        self._everybody: dict[str, int] = {}  # their examples by name, once all are counted
+        self._all_examples: dict[str, int] = {}  # of every client by name, once all are counted
         self._numbers: dict[str, int] = {}
         self._panel = [name(number) for number in panel_of(size, panel, seed)]
 
@@ -78,17 +78,17 @@ class Population(Membership):
         """Select without replacement. A server's rule looks at every client, so it is too slow for a large population
         and used there only if the selection is ``by_examples``."""
         if by_examples or self._listed:
-            candidates = self._counted(busy)
+            candidates = self._list_candidates(busy)
             cohort = select(candidates, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)
             if self._presence:
                 self._presence.selected([self._numbers[name] for name in cohort])
             self._connect_only(cohort, busy)
             return cohort
-        cohort = self._with_examples(count, busy, f"{seed}/{round}/{attempt}")
+        cohort = self._draw_with_examples(count, busy, f"{seed}/{round}/{attempt}")
         self._connect_only(cohort, busy)
         return cohort
 
-    def _with_examples(self, count: int, busy: Collection[str], stream: str) -> dict[str, int]:
+    def _draw_with_examples(self, count: int, busy: Collection[str], stream: str) -> dict[str, int]:
         """Draws ``count`` clients, and then others in place of those that have no examples."""
         cohort: dict[str, int] = {}
         while True:
@@ -97,14 +97,15 @@ class Population(Membership):
             cohort |= {name: examples for name, examples in zip(names, counts, strict=True) if examples}
             if all(counts):
                 return cohort
+            # The next draw leaves out all who were drawn so far, and has a seed of its own.
             busy = {*busy, *names}
             stream = f"{stream}+"
 
     def select_test_silos(self) -> dict[str, int]:
         names = sorted(self.test_silos)
-        found = dict(zip(names, self._examples(names), strict=True))
-        self._connect_only(found, set(self.sessions))
-        return found
+        examples = dict(zip(names, self._examples(names), strict=True))
+        self._connect_only(examples, set(self.sessions))
+        return examples
 
     def evaluators(self, busy: Collection[str] = ()) -> list[str]:
         """Returns the panel. A virtual client can evaluate while it trains."""
@@ -126,29 +127,30 @@ class Population(Membership):
         if self._presence:
             self._presence.restore(data)
 
-    def _counted(self, busy: Collection[str]) -> dict[str, int]:
+    def _list_candidates(self, busy: Collection[str]) -> dict[str, int]:
         """Returns the examples of every client that can be selected."""
-        if not self._everybody:
+        if not self._all_examples:
             self._numbers = {self._name(number): number for number in range(self._size)}
-            self._everybody = dict(zip(self._numbers, self._examples(list(self._numbers)), strict=True))
-        there = self._presence.is_there if self._presence else None
+            self._all_examples = dict(zip(self._numbers, self._examples(list(self._numbers)), strict=True))
+        is_available = self._presence.is_available if self._presence else None
         barred = {*busy, *self.test_silos}
         return {
             name: examples
-            for name, examples in self._everybody.items()
-            if examples and name not in barred and (there is None or there(self._numbers[name]))
+            for name, examples in self._all_examples.items()
+            if examples and name not in barred and (is_available is None or is_available(self._numbers[name]))
         }
 
     def _draw(self, count: int, busy: Collection[str], stream: str) -> Collection[int]:
         """Returns ``count`` clients that can be selected, or all of them if there are fewer."""
         generator = random.Random(stream)
         if self._presence is None:
+            # With as many spares as there are busy clients, enough remain once those are left out.
             drawn = generator.sample(range(self._size), min(self._size, count + len(busy)))
             return [number for number in drawn if self._name(number) not in busy][:count] if busy else drawn
-        there = self._presence.is_there
-        found = draw(self._size, count, generator, lambda n: there(n) and not (busy and self._name(n) in busy))
-        self._presence.selected(found)
-        return found
+        is_available = self._presence.is_available
+        drawn = draw(self._size, count, generator, lambda n: is_available(n) and not (busy and self._name(n) in busy))
+        self._presence.selected(drawn)
+        return drawn
 
     def _connect_only(self, cohort: dict[str, int], busy: Collection[str]) -> None:
         """Hold these clients as connected members and forget those of earlier rounds that do not train any more."""
@@ -157,21 +159,23 @@ class Population(Membership):
         self._absent_since.clear()
 
 
-def draw(size: int, count: int, generator: random.Random, is_there: Callable[[int], bool]) -> list[int]:
-    """Returns ``count`` different numbers below ``size`` that are there, or all of them if there are fewer."""
-    asked: set[int] = set()
-    found: list[int] = []
-    while len(found) < count and 2 * len(asked) <= size and size:
+def draw(size: int, count: int, generator: random.Random, is_available: Callable[[int], bool]) -> list[int]:
+    """Returns ``count`` different available clients, as numbers below ``size``, or all of them if there are fewer."""
+    tried: set[int] = set()
+    chosen: list[int] = []
+    # Rejection sampling needs no list of the population.
+    while len(chosen) < count and 2 * len(tried) <= size and size:
         client = generator.randrange(size)
-        if client not in asked:
-            asked.add(client)
-            if is_there(client):
-                found.append(client)
-    if len(found) < count:  # most of what would be drawn was asked already
-        rest = [client for client in range(size) if client not in asked]
-        generator.shuffle(rest)
-        found += itertools.islice(filter(is_there, rest), count - len(found))
-    return found
+        if client not in tried:
+            tried.add(client)
+            if is_available(client):
+                chosen.append(client)
+    # Once half of all clients were tried, most draws would be repeats. Shuffling the others is faster then.
+    if len(chosen) < count:
+        untried = [client for client in range(size) if client not in tried]
+        generator.shuffle(untried)
+        chosen += itertools.islice(filter(is_available, untried), count - len(chosen))
+    return chosen
 
 
 def panel_of(size: int, count: int, seed: int) -> list[int]:

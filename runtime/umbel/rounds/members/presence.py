@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 HOUR = 3600.0
-EMPTY = hashlib.blake2b(digest_size=7)  # a copy is made faster than a new one
+EMPTY_HASH = hashlib.blake2b(digest_size=7)  # a copy is made faster than a new one
 
 
 class Presence:
@@ -28,14 +28,14 @@ class Presence:
         self._seed = seed
         self.clock = clock
         self._resting: set[int] = set()
-        self._rested: list[tuple[float, int]] = []  # a heap: when each of them has rested
+        self._rest_ends: list[tuple[float, int]] = []  # a heap of (time, client)
 
     def count(self, size: int) -> int:
         """Returns about how many of ``size`` clients can be selected now."""
-        self._wake()
+        self._end_due_rests()
         return max(0, int(size * self._share()) - len(self._resting))
 
-    def is_there(self, client: int) -> bool:
+    def is_available(self, client: int) -> bool:
         """Whether a client can be selected now. The answer changes only with the hour, or when it is selected."""
         if client in self._resting:
             return False
@@ -45,7 +45,8 @@ class Presence:
         share = self._eligible[hour % len(self._eligible)]
         if share >= 1.0:
             return True
-        digest = EMPTY.copy()
+        # The hash's 56 bits give a uniform number in [0, 1) for this client and hour, so nothing has to be stored.
+        digest = EMPTY_HASH.copy()
         digest.update(b"%d/%d/%d" % (self._seed, client, hour))
         return int.from_bytes(digest.digest(), "little") * 2.0**-56 < share
 
@@ -56,18 +57,18 @@ class Presence:
 
     def rest(self, client: int, seconds: float) -> None:
         self._resting.add(client)
-        heapq.heappush(self._rested, (self.clock() + seconds, client))
+        heapq.heappush(self._rest_ends, (self.clock() + seconds, client))
 
     def to_json(self) -> dict[str, Any]:
-        return {"resting": sorted(self._resting), "rested": self._rested}
+        return {"resting": sorted(self._resting), "rested": self._rest_ends}
 
     def restore(self, data: Mapping[str, Any]) -> None:
         self._resting = set(data["resting"])
-        self._rested = [(time, client) for time, client in data["rested"]]
+        self._rest_ends = [(time, client) for time, client in data["rested"]]
 
     def _share(self) -> float:
         return self._eligible[int(self.clock() // HOUR) % len(self._eligible)] if self._eligible else 1.0
 
-    def _wake(self) -> None:
-        while self._rested and self._rested[0][0] <= self.clock():
-            self._resting.discard(heapq.heappop(self._rested)[1])
+    def _end_due_rests(self) -> None:
+        while self._rest_ends and self._rest_ends[0][0] <= self.clock():
+            self._resting.discard(heapq.heappop(self._rest_ends)[1])

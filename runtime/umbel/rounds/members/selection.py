@@ -18,16 +18,18 @@ def invitations(wanted: int, rate: float, available: int) -> int:
 
     Bin(n, q) ≥ K means that the K-th success comes at some trial j ≤ n. The probability of that is
     C(j−1, K−1)·q^K·(1−q)^(j−K), which is summed from j = K.
+    For 2 updates at a rate of 0.9, two invitations suffice with 0.81, and three with 0.81 + 0.162 = 0.972: n is 3.
     """
     if not 0.0 < rate < 1.0:
         return min(wanted, available) if rate >= 1.0 else available
+    # Each term follows from the one before. They are kept as logarithms, since q^K underflows for a large K.
     log_term = wanted * math.log(rate)
-    reached = math.exp(log_term)
+    probability = math.exp(log_term)
     n = wanted
-    while reached < CONFIDENCE and n < available:
+    while probability < CONFIDENCE and n < available:
         log_term += math.log1p(-rate) + math.log(n / (n - wanted + 1))
         n += 1
-        reached += math.exp(log_term)
+        probability += math.exp(log_term)
     return min(n, available)
 
 

@@ -42,7 +42,7 @@ class VirtualPool(PoolMembership):
         super().__init__(pool.name, updates=updates, waiting=waiting, rest=pool.rest_seconds, seed=spec.seed, now=0.0)
         self._size = size
         self._name = name
-        self._count = examples
+        self._count_examples = examples
         self._presence = presence
         self._timed = timed
         self._arrivals = random.Random(f"{spec.seed}/arrivals")
@@ -51,7 +51,7 @@ class VirtualPool(PoolMembership):
         self._bound = noise.max_participations if noise else None
         # What real devices have on their disks: the participations left to each that has had a task, by its number.
         self._remaining: dict[int, int] = {}
-        self._arrive(())
+        self._simulate_arrivals(())
 
     def is_member(self, silo: str) -> bool:
         return True
@@ -71,11 +71,11 @@ class VirtualPool(PoolMembership):
         for silo in list(self._spent):  # a virtual device does not wait for the final model
             self.leave(silo, SESSION, self._presence.clock())
         super().send_to_rest(busy)
-        self._stay_away(heeded=True)
+        self._apply_dismissals(with_pause=True)
         for silo in [silo for silo in self.sessions if silo not in busy]:
-            if not self._presence.is_there(self._numbers[silo]):
+            if not self._presence.is_available(self._numbers[silo]):
                 self.leave(silo, SESSION, self._presence.clock())
-        self._arrive(busy)
+        self._simulate_arrivals(busy)
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -105,30 +105,31 @@ class VirtualPool(PoolMembership):
         self._examples = sum(self._idle.examples.values())
         self._cohort = set(data["cohort"])
         self._evaluating = set(data["evaluating"])
-        for generator, (kind, words, normal) in zip((self._generator, self._arrivals), data["generators"], strict=True):
-            generator.setstate((kind, tuple(words), normal))
+        for generator, saved in zip((self._generator, self._arrivals), data["generators"], strict=True):
+            version, internal_state, next_gaussian = saved
+            generator.setstate((version, tuple(internal_state), next_gaussian))  # JSON has made the tuple a list
 
-    def _arrive(self, busy: Collection[str]) -> None:
+    def _simulate_arrivals(self, busy: Collection[str]) -> None:
         def may_come(number: int) -> bool:
             if self._remaining.get(number) == 0:
                 return False
             silo = self._name(number)
-            return silo not in self.sessions and silo not in busy and self._presence.is_there(number)
+            return silo not in self.sessions and silo not in busy and self._presence.is_available(number)
 
         wanted = max(ARRIVALS * self._updates, self._waiting - len(self.sessions))
         count = min(wanted, self._presence.count(self._size) - len(self.sessions))
-        come = {self._name(number): number for number in draw(self._size, count, self._arrivals, may_come)}
-        self._numbers |= come
-        for silo, examples in zip(come, self._count(list(come)) if come else (), strict=True):
+        arrivals = {self._name(number): number for number in draw(self._size, count, self._arrivals, may_come)}
+        self._numbers |= arrivals
+        for silo, examples in zip(arrivals, self._count_examples(list(arrivals)) if arrivals else (), strict=True):
             if examples:
-                self.join(silo, SESSION, examples, self._remaining.get(come[silo], self._bound))
+                self.join(silo, SESSION, examples, self._remaining.get(arrivals[silo], self._bound))
             elif self._bound:  # it will never take part, which `is_exhausted` has to know
-                self._remaining[come[silo]] = 0
-        self._stay_away(heeded=self._timed)
+                self._remaining[arrivals[silo]] = 0
+        self._apply_dismissals(with_pause=self._timed)
         self._numbers = {silo: self._numbers[silo] for silo in self.sessions}
 
-    def _stay_away(self, *, heeded: bool) -> None:
-        """Takes what the pool has told the devices that it sent away."""
-        for told in self.take_dismissed():
-            if heeded:
-                self._presence.rest(self._numbers[told.silo], told.retry_after)
+    def _apply_dismissals(self, *, with_pause: bool) -> None:
+        """Lets the dismissed devices stay away for as long as the pool has asked, or without a pause not at all."""
+        for dismissal in self.take_dismissed():
+            if with_pause:
+                self._presence.rest(self._numbers[dismissal.silo], dismissal.retry_after)
