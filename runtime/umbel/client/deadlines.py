@@ -33,13 +33,15 @@ class DeadlineReports:
         """Logs what happens to a task, and when it is due."""
         seconds = max(0.0, running.deadline - asyncio.get_running_loop().time())
         due = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time() + seconds))
-        log.info("round %d: the %s %s; due in %.0f s, at %s", running.task.round, _name(running), event, seconds, due)
+        log.info(
+            "round %d: the %s %s; due in %.0f s, at %s", running.task.round, _phase_name(running), event, seconds, due
+        )
 
-    def accepted(self, running: RunningTask) -> None:
+    def note_accepted(self, running: RunningTask) -> None:
         if not running.work.was_late:
             self._lateness.in_time(evaluation=running.task.phase == pb.EVALUATE)
 
-    def missed(self, running: RunningTask) -> None:
+    def report_missed(self, running: RunningTask) -> None:
         """Reports that the task's time was too short."""
         text = explanations.too_slow(running.task, fetching=running.fetching, done=running.reply is not None)
         log.warning("round %d: %s", running.task.round, text)
@@ -48,7 +50,7 @@ class DeadlineReports:
         if work.was_late:  # an earlier attempt has counted it
             return
         work.was_late = True
-        self._count(running, needed=None)
+        self._record_miss(running, needed=None)
         if work.call is not None and not work.call.done():
             self._timing = asyncio.create_task(self._report_needed_time(running))
 
@@ -58,10 +60,10 @@ class DeadlineReports:
         now = asyncio.get_running_loop().time()
         if now > running.deadline + 2 * LATE_SECONDS:
             needed = now - running.work.began_at
-            log.warning("round %d: the %s needed at least %.0f s", running.task.round, _name(running), needed)
-            self._count(running, needed)
+            log.warning("round %d: the %s needed at least %.0f s", running.task.round, _phase_name(running), needed)
+            self._record_miss(running, needed)
 
-    def _count(self, running: RunningTask, needed: float | None) -> None:
+    def _record_miss(self, running: RunningTask, needed: float | None) -> None:
         self._lateness.missed(
             running.task.round,
             evaluation=running.task.phase == pb.EVALUATE,
@@ -70,5 +72,5 @@ class DeadlineReports:
         )
 
 
-def _name(running: RunningTask) -> str:
+def _phase_name(running: RunningTask) -> str:
     return "training" if running.task.phase == pb.TRAIN else "evaluation"

@@ -57,7 +57,12 @@ class Lateness:
         """Notes a missed deadline. A second call for the same round only corrects the seconds."""
         task = EVALUATION if evaluation else TRAINING
         last = self._by_task.get(task)
-        count = 1 if last is None else last.count + (last.round != round or not last.count)
+        if last is None or last.count == 0:
+            count = 1
+        elif last.round == round:
+            count = last.count
+        else:
+            count = last.count + 1
         self._publish(task, MissedDeadlines(count, round, allowed_seconds, needed_seconds))
 
     def in_time(self, *, evaluation: bool) -> None:

@@ -98,7 +98,7 @@ class Protection:
         """Returns the first field in which the server's job is not the approved one; empty if there is none."""
         if (BY_SILO in welcome.features) != self.by_silo:
             return "spec.results.bySilo"
-        differing = (field for field, agrees in _compared(self._terms, self.silo, welcome) if not agrees)
+        differing = (field for field, agrees in _compare_terms(self._terms, self.silo, welcome) if not agrees)
         return next(differing, "")
 
     @property
@@ -221,28 +221,28 @@ class Protection:
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
         if isinstance(reply, pb.Evaluation) and self.by_silo:
-            return self._by_name(running, reply)
+            return self._withhold_small_metrics(running, reply)
         if not isinstance(reply, pb.Decline):
             reply = await self.aggregation.seal(running, reply, transfer)
         if self._sent is not None and not isinstance(reply, pb.Decline) and running.task.phase == pb.TRAIN:
             self._sent.add(running.task.round)
         return reply
 
-    def _by_name(self, running: RunningTask, report: pb.Evaluation) -> Reply:
+    def _withhold_small_metrics(self, running: RunningTask, report: pb.Evaluation) -> Reply:
         """Results by silo are not masked. So the silo applies the threshold itself, before anything leaves."""
         assert self._terms is not None, "the consent is in them"
-        least = self._terms.min_examples
-        own = Reducer(self._terms.ranges)
-        if report.num_examples < least:
-            text = too_few_for_results(least)
+        min_examples = self._terms.min_examples
+        reducer = Reducer(self._terms.ranges)
+        if report.num_examples < min_examples:
+            text = too_few_for_results(min_examples)
             log.warning("round %d: %s", running.task.round, text)
             notices.Notices(self._state).tell(notices.ROUND, text)
             decline = running.declined(pb.DECLINE_ERROR)
             decline.failure.CopyFrom(failures.to_message(Failure(DATA)))
             return decline
-        own.add(report.num_examples, metrics_of(report, self._terms.metrics))
+        reducer.add(report.num_examples, metrics_of(report, self._terms.metrics))
         for name in {*report.metrics, *report.pooled}:
-            if name not in own.sums or 0 < own.sums[name].examples < least:
+            if name not in reducer.sums or 0 < reducer.sums[name].examples < min_examples:
                 report.metrics.pop(name, None)
                 if name in report.pooled:
                     del report.pooled[name]
@@ -253,17 +253,20 @@ def _kind(running: RunningTask) -> str:
     return "trainings" if running.task.phase == pb.TRAIN else "evaluations"
 
 
-def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterator[tuple[str, bool]]:
+def _compare_terms(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterator[tuple[str, bool]]:
+    """Yields each field of the manifest that the terms cover, and whether the server's value is the approved one."""
     if terms is None:
         return
     noise = asdict(terms.noise) if terms.noise else None
     yield "spec.privacy.differentialPrivacy", json.loads(welcome.noise_json or "null") == noise
     yield "spec.privacy.secureAggregation", (SECURE_AGGREGATION in welcome.features) == bool(terms.secure_aggregation)
     yield "spec.server.spool", bool(terms.spool) or ENCRYPTED_SPOOL not in welcome.features
-    told = messages.ranges(welcome)
+    server_ranges = messages.ranges(welcome)
     if terms.noise or terms.secure_aggregation or terms.spool:
         bounded = {
-            name: limits for name, limits in told.items() if name in terms.metrics or limits != messages.UNBOUNDED
+            name: limits
+            for name, limits in server_ranges.items()
+            if name in terms.metrics or limits != messages.UNBOUNDED
         }
         yield "spec.seed", welcome.seed == terms.seed
         yield "spec.metrics", bounded == terms.ranges

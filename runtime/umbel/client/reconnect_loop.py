@@ -169,9 +169,9 @@ class Member(ABC):
                 if outcome is not None:
                     return outcome
                 pause = self._backoff.next()
-            except ComeBack as told:
-                log.info("%s", told)
-                pause = told.seconds
+            except ComeBack as dismissal:
+                log.info("%s", dismissal)
+                pause = dismissal.seconds
                 if self._rest is not None:
                     self._rest.begin(pause)
             await asyncio.sleep(pause)
@@ -195,7 +195,7 @@ class Member(ABC):
         if self._failed_sessions == 1:
             log.warning("%s; reconnecting", cause, extra={progress.DETAIL: True})
             progress.events.info(progress.OutageBegan())
-        elif str(self._failed_sessions).rstrip("0") == "1":
+        elif str(self._failed_sessions).rstrip("0") == "1":  # a power of ten
             log.warning(
                 "%s; still reconnecting, after %d attempts", cause, self._failed_sessions, extra={progress.DETAIL: True}
             )

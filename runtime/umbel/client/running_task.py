@@ -37,7 +37,7 @@ class TaskWork:
     storing: asyncio.Future[pb.Decline | None] | None = None
     steps: int | None = None  # see `RunningTask.repeat`
     lead_seconds: float = 0.0  # how long before a deadline it stops, so that its upload arrives
-    _tell: Callable[[], None] = lambda: None
+    _on_stop: Callable[[], None] = lambda: None
 
     @property
     def result(self) -> Reply | None:
@@ -49,15 +49,15 @@ class TaskWork:
         call_has_ended = self.call is not None and self.call.done()
         return self.dropped or self.refused or (call_has_ended and isinstance(self.result, pb.Decline | None))
 
-    def listen(self, tell: Callable[[], None]) -> None:
-        """Calls ``tell`` whenever `stopping` or `dropped` becomes true, and at once if one of them is."""
-        self._tell = tell
+    def listen(self, on_stop: Callable[[], None]) -> None:
+        """Calls ``on_stop`` whenever `stopping` or `dropped` becomes true, and at once if one of them is."""
+        self._on_stop = on_stop
         if self.stopping:
-            tell()
+            on_stop()
 
     def stop(self) -> None:
         self.stopping = True
-        self._tell()
+        self._on_stop()
 
     def drop(self) -> None:
         self.dropped = True
@@ -98,6 +98,7 @@ class RunningTask:
         return (self.task.phase, self.task.round, self.task.attempt) == (phase, round_, attempt)
 
     def describe_work(self) -> EarlierWork:
+        """Returns the facts from which `reuse.can_reuse` decides."""
         work = self.work
         update = work.result
         is_partial = isinstance(update, pb.UpdateHeader) and (
@@ -115,6 +116,7 @@ class RunningTask:
     def repeat(self, steps: int) -> None:
         """Makes the training do as many steps as an earlier attempt, whatever the time; 0: all."""
         self.work.steps = steps
+        # This takes back a wrap-up that has come meanwhile, but not a cancellation.
         self.work.stopping = self.work.dropped
 
     def address(self, reply: AnyReply) -> AnyReply:

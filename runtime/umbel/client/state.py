@@ -98,7 +98,7 @@ class ClientFiles:
         if earlier is not None and not (directory / CONTINUED).exists():
             self._take_over(earlier)
         for path, generation in _state_files(directory):
-            self._find(path, generation)
+            self._register_file(path, generation)
 
     def _take_over(self, earlier: EarlierJob) -> None:
         """Copies the state of the job that this one continues. The server has that job's receipts."""
@@ -114,7 +114,8 @@ class ClientFiles:
         self.best_personal.take_over(earlier)
         files.replace(self.directory / CONTINUED, earlier.uid.encode(), durable=True)
 
-    def _find(self, path: Path, generation: str) -> None:
+    def _register_file(self, path: Path, generation: str) -> None:
+        """Takes note of a state that an earlier process has left, or removes it if it is another job's."""
         try:
             metadata = _metadata(path)
         except DamagedState:
@@ -141,16 +142,21 @@ class ClientFiles:
         self._keep_generation(0, private)
 
     def state_for(self, task: TaskRequest) -> State:
-        """Takes over what the server has committed, and returns the state that belongs to the task's model."""
+        """Takes over what the server has committed, and returns the state that belongs to the task's model.
+
+        It also removes the generations that are no longer needed. Of 3, 7, 8 and 9, a task on version 9 whose best
+        round is 4 keeps 8 and 9, and 3 for the best model.
+        """
         if self._pending is not None and task.receipt == self.receipt:
             (self.directory / PENDING).replace(self._path(task.committed_round))
             files.sync(self.directory)
             self._generations.add(task.committed_round)
             self._pending = None
         self.best_personal.follow(task.best_round)
-        wanted = set(self._up_to(task.version)[-KEPT:] or sorted(self._generations)[:1])
+        # If the server has gone back beyond all generations, the oldest one is the closest.
+        wanted = set(self._generations_up_to(task.version)[-KEPT:] or sorted(self._generations)[:1])
         if task.best_round is not None:
-            wanted.update(self._up_to(task.best_round)[-1:])
+            wanted.update(self._generations_up_to(task.best_round)[-1:])
         for generation in self._generations - wanted:
             self._path(generation).unlink(missing_ok=True)
         self._generations = wanted
@@ -169,7 +175,8 @@ class ClientFiles:
         newest = _script_checkpoint(paths[-1]) if paths else None
         if self._pending is not None and (self._pending == task.token or not task.train):
             paths.append(self.directory / PENDING)
-        needed = [in_use, newest and checkpoints.successor_of(newest, task.round), *map(_script_checkpoint, paths)]
+        top_of_round = checkpoints.successor_of(newest, task.round) if newest else None
+        needed = [in_use, top_of_round, *map(_script_checkpoint, paths)]
         checkpoints.remove_others(self.directory / checkpoints.FOLDER, [folder.name for folder in needed if folder])
 
     def receipt_for(self, task: TaskRequest, state: State) -> int:
@@ -204,8 +211,9 @@ class ClientFiles:
         """Writes the final model, including the private parameters, and the private part of the best model. Returns the
         path of the first. ``about``: further metadata."""
         metadata = {**FILE_METADATA, **(about or {}), "job_uid": self._uid}
-        for generation in self._up_to(-1 if task.best_round is None else task.best_round)[-1:]:
-            private = silo_state.private(self._read(generation))
+        until_best = [] if task.best_round is None else self._generations_up_to(task.best_round)
+        if until_best:
+            private = silo_state.private(self._read(until_best[-1]))
             if private:
                 write_tensors(self.directory / BEST, private, {**metadata, "round": str(task.best_round)})
         self.best_personal.finish(task.best_round)
@@ -222,7 +230,7 @@ class ClientFiles:
         self._unchecked.discard(digest)
         return state
 
-    def _up_to(self, round_: int) -> list[int]:
+    def _generations_up_to(self, round_: int) -> list[int]:
         return sorted(generation for generation in self._generations if generation <= round_)
 
     def _keep_generation(self, round_: int, state: State) -> None:

@@ -24,21 +24,21 @@ class UploadTime:
     """The estimate for a silo's next upload. Until there has been one, it assumes the speed of the last download."""
 
     def __init__(self) -> None:
-        self._download = 0.0  # seconds for each byte
-        self._upload: float | None = None
+        self._download_seconds_per_byte = 0.0
+        self._upload_seconds: float | None = None
 
     def seconds(self, length: int) -> float:
-        return self._download * length if self._upload is None else self._upload
+        return self._download_seconds_per_byte * length if self._upload_seconds is None else self._upload_seconds
 
     def downloaded(self, length: int, seconds: float) -> None:
-        self._download = seconds / max(1, length)
+        self._download_seconds_per_byte = seconds / max(1, length)
 
     def uploaded(self, seconds: float) -> None:
-        self._upload = seconds
+        self._upload_seconds = seconds
 
     def missed(self, seconds: float) -> None:
         """An upload was not finished after this time. The next one gets at least twice as long."""
-        self._upload = max(2 * seconds, self._upload or 0.0)
+        self._upload_seconds = max(2 * seconds, self._upload_seconds or 0.0)
 
 
 class TaskTransfers:
@@ -58,8 +58,8 @@ class TaskTransfers:
         self._backoff = backoff
         self._aggregation = aggregation
         self._accepted = accepted
-        self._request = pb.GetModelRequest()  # has the number of received bytes of the `_wanted` model
-        self._wanted = ""  # the model's digest
+        self._request = pb.GetModelRequest()  # its offset counts the received bytes, so that a download can resume
+        self._requested_digest = ""
 
     async def fetch_for(self, running: RunningTask) -> None:
         """Returns when the task's model is in the receive buffer. Raises TransportError if a retry cannot help."""
@@ -88,6 +88,7 @@ class TaskTransfers:
         if digest and transfer.held == digest:
             return
         transfer.held = ""
+        # An encoded model goes to the end of the buffer, from where it is decoded in place.
         into = transfer.model[len(transfer.model) - codecs.encoded_length(codec, transfer.broadcast) :]
         await self._download(link, version, digest, codec, into)
         await self._aggregation.received(transfer, into.data)
@@ -106,8 +107,8 @@ class TaskTransfers:
     async def _download(self, link: Link, version: int, digest: str, codec: str, into: codecs.Flat) -> None:
         request = self._request
         clock = asyncio.get_running_loop().time
-        if self._wanted != digest:
-            self._wanted = digest
+        if self._requested_digest != digest:
+            self._requested_digest = digest
             request.offset = 0
         request.job_uid = self._code.job_uid
         request.model_version = version
@@ -147,6 +148,7 @@ class TaskTransfers:
         return self._request.offset
 
     async def _send_result(self, link: Link, running: RunningTask) -> bool:
+        """Tries once to send the reply. Returns False if the server asks for another try."""
         reply = running.reply
         assert reply is not None, "set before it is sent"
         if isinstance(reply, pb.Decline):
@@ -160,7 +162,7 @@ class TaskTransfers:
             if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and running.compressed is None:
                 await self._compress(running, header)
             answer = await self._upload(link, running, header)
-            if isinstance(answer, pb.Decline):
+            if isinstance(answer, pb.Decline):  # the state could not be stored, so the update must not count
                 running.work.refused = True
                 running.reply = running.address(answer)
                 running.upload_began = None
@@ -178,7 +180,8 @@ class TaskTransfers:
         elif ack.code == pb.REJECTED:
             running.work.refused = True
             self._report_refusal(running, explanations.refused(ack.reason, self._code.max_abs))
-        return _settled(running, ack)
+        _log_answer(running, ack)
+        return ack.code != pb.TRY_AGAIN
 
     async def _upload(self, link: Link, running: RunningTask, header: pb.UpdateHeader) -> pb.Ack | pb.Decline:
         """Sends the update while the silo's state is stored. Returns a decline if storing fails.
@@ -202,7 +205,7 @@ class TaskTransfers:
 
     async def _compress(self, running: RunningTask, header: pb.UpdateHeader) -> None:
         """This is done once for an update, so that an upload that broke off goes on with the same bytes."""
-        running.compressed = await self._code.transfer.compressed(self._update(header))
+        running.compressed = await self._code.transfer.compressed(self._plain_frames(header))
         if running.compressed:
             header.codec = header.codec + zstd.SUFFIX
             header.length = sum(map(len, running.compressed))
@@ -212,26 +215,25 @@ class TaskTransfers:
         log.error("round %d: the server refused the %s: %s", running.task.round, what, why)
         self._code.notices.tell(notices.ROUND, f"the server refused the {what}: {why}")
 
-    def _update(self, header: pb.UpdateHeader) -> Iterator[memoryview]:
+    def _plain_frames(self, header: pb.UpdateHeader) -> Iterator[memoryview]:
         return self._code.transfer.frames(gradients=header.gradients, buffer_values=header.buffer_values)
 
     async def _frames(
         self, running: RunningTask, header: pb.UpdateHeader, stored: asyncio.Event | None
     ) -> AsyncIterator[memoryview]:
-        left = header.length
-        for frame in running.masked() if running.masked else running.compressed or self._update(header):
-            left -= frame.nbytes
-            if stored is not None and left <= 0:
+        """Yields the update as it travels: masked, compressed or plain. The last frame waits for ``stored``."""
+        frames = running.masked() if running.masked else (running.compressed or self._plain_frames(header))
+        bytes_left = header.length
+        for frame in frames:
+            bytes_left -= frame.nbytes
+            if stored is not None and bytes_left <= 0:
                 await stored.wait()
             yield frame
         running.sent = True
 
 
-def _settled(running: RunningTask, ack: pb.Ack) -> bool:
-    """Logs the server's answer. Returns whether it is final."""
+def _log_answer(running: RunningTask, ack: pb.Ack) -> None:
     what = "update" if running.task.phase == pb.TRAIN else "evaluation"
-    if ack.code == pb.TRY_AGAIN:
-        return False
     if ack.code == pb.ACCEPTED:
         counted = running.reply.steps_done if isinstance(running.reply, pb.UpdateHeader) else 0
         steps = f" ({counted} steps)" if counted else ""
@@ -239,4 +241,3 @@ def _settled(running: RunningTask, ack: pb.Ack) -> bool:
         log.info("round %d: %s accepted%s", running.task.round, what, steps)
     elif ack.code == pb.ROUND_CLOSED:
         log.warning("round %d: the %s came too late", running.task.round, what)
-    return True

@@ -54,7 +54,7 @@ class TaskRunner:
         self._link = link
         self._guard = guard
         self._reports = DeadlineReports(code)
-        self.transfers = TaskTransfers(code, link, backoff, protection.aggregation, self._reports.accepted)
+        self.transfers = TaskTransfers(code, link, backoff, protection.aggregation, self._reports.note_accepted)
         self._running: RunningTask | None = None  # the last task, for as long as its work may be of use
         self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
         self._timers: list[asyncio.TimerHandle] = []
@@ -72,7 +72,7 @@ class TaskRunner:
         last = self._running
         if last is not None and not last.closed and last.is_same(task):
             # It comes again in each new session. The timeout may have been raised since the last one.
-            self._set_time(last, task.seconds_left, task.grace_seconds, task.timeout_seconds)
+            self._update_deadline(last, task.seconds_left, task.grace_seconds, task.timeout_seconds)
             if self._answering is None or self._answering.done():
                 self._start(last)
         elif self._leaving:
@@ -89,14 +89,14 @@ class TaskRunner:
             self._start(RunningTask(task, now + task.seconds_left, TaskWork(asked_at=now)))
 
     def wrap_up(self, message: pb.WrapUp) -> None:
-        running = self._open_task(pb.TRAIN, message.round, message.attempt)
+        running = self._get_open_task(pb.TRAIN, message.round, message.attempt)
         if running is not None:
             running.wrap_up()
 
     def extend(self, message: pb.Extension) -> None:
-        running = self._open_task(message.phase, message.round, message.attempt)
+        running = self._get_open_task(message.phase, message.round, message.attempt)
         if running is not None:
-            self._set_time(running, message.seconds_left, message.grace_seconds, message.timeout_seconds)
+            self._update_deadline(running, message.seconds_left, message.grace_seconds, message.timeout_seconds)
             self._reports.announce(running, "has more time")
 
     def cancel(self, message: pb.Cancel) -> None:
@@ -104,15 +104,16 @@ class TaskRunner:
         running = self._running
         if running is not None and running.is_for(message.phase, message.round, message.attempt):
             self._report_if_late(running)
-            self._set_aside(running, keeps_calling=message.repeats)
+            self._close_and_keep_work(running, keep_running=message.repeats)
 
     def check_epoch(self, epoch: int) -> None:
         """Closes the current task if the server has been started again since it gave that task."""
         running = self._running
         if running is not None and running.task.epoch != epoch:
-            self._set_aside(running, keeps_calling=running.task.timeout_seconds > 0)
+            # Servers of pools and older servers name no timeout. They do not wait for this silo's work either.
+            self._close_and_keep_work(running, keep_running=running.task.timeout_seconds > 0)
 
-    def _open_task(self, phase: int, round_: int, attempt: int) -> RunningTask | None:
+    def _get_open_task(self, phase: int, round_: int, attempt: int) -> RunningTask | None:
         running = self._running
         return running if running and not running.closed and running.is_for(phase, round_, attempt) else None
 
@@ -129,9 +130,9 @@ class TaskRunner:
         if self._running is not None and not self._running.closed:
             await self._protection.aggregation.settled(self._running)
 
-    def _set_aside(self, running: RunningTask, *, keeps_calling: bool) -> None:
+    def _close_and_keep_work(self, running: RunningTask, *, keep_running: bool) -> None:
         """Closes the task, and keeps its work for another attempt: a result always, and a running call if asked to."""
-        if running.describe_work().failed or (running.work.result is None and not keeps_calling):
+        if running.describe_work().failed or (running.work.result is None and not keep_running):
             self.drop()
         else:
             self._close_task()
@@ -171,8 +172,8 @@ class TaskRunner:
 
     # ---- time
 
-    def _set_time(self, running: RunningTask, seconds_left: float, grace_seconds: float, timeout: float) -> None:
-        """Takes the time that the server has just named for a task."""
+    def _update_deadline(self, running: RunningTask, seconds_left: float, grace_seconds: float, timeout: float) -> None:
+        """Sets a task's deadline and timers from the remaining time that the server has just sent."""
         deadline = asyncio.get_running_loop().time() + seconds_left
         work = running.work
         if deadline > running.deadline + LATE_SECONDS:  # the timeout was raised
@@ -206,9 +207,9 @@ class TaskRunner:
             self._timers.append(loop.call_at(self._code.hung_at(work), self._replace_hung_work, running))
 
     def _expire(self, running: RunningTask) -> None:
-        """The deadline has passed without a word from the server. If that is down, the round will be tried again."""
+        """The deadline has passed without a message from the server. If that is down, the round will be tried again."""
         self._report_if_late(running)
-        self._set_aside(running, keeps_calling=running.task.timeout_seconds > 0)
+        self._close_and_keep_work(running, keep_running=running.task.timeout_seconds > 0)
 
     def _replace_hung_work(self, running: RunningTask) -> None:
         """Gives up a call that hangs, so that not every further attempt waits for it."""
@@ -231,7 +232,7 @@ class TaskRunner:
         if running.upload_began is not None:
             self.transfers.upload_time.missed(now - running.upload_began)
         if not running.sent:
-            self._reports.missed(running)
+            self._reports.report_missed(running)
 
     # ---- doing a task
 
@@ -243,7 +244,7 @@ class TaskRunner:
         self._answering.add_done_callback(lambda _: self._set_timers())
         # Kept work gets no more time than one task has, or code that hangs would never be ended.
         running.work.due_at = max(running.work.due_at, running.work.asked_at + task.seconds_left)
-        self._set_time(running, running.deadline - loop.time(), task.grace_seconds, task.timeout_seconds)
+        self._update_deadline(running, running.deadline - loop.time(), task.grace_seconds, task.timeout_seconds)
 
     async def _answer(self, running: RunningTask, earlier: asyncio.Task[None] | None) -> None:
         """Gets the task's result, and sends it. ``earlier`` did that for the last task with the same work."""
@@ -252,6 +253,7 @@ class TaskRunner:
             if earlier is not None:
                 await asyncio.wait([earlier])  # the server's answer to it may be a refusal
             if running.reply is None:
+                # A refused result would be refused again, so the work starts anew.
                 if running.work.refused:
                     running.work = TaskWork(
                         asked_at=loop.time(), due_at=running.deadline, round_seconds=self._round_seconds
@@ -259,7 +261,7 @@ class TaskRunner:
                 await self._make_reply(running)
             await self.transfers.send(running)
             if running.not_eligible and (self._recovering is None or self._recovering.done()):
-                self._recovering = loop.create_task(self._recover())
+                self._recovering = loop.create_task(self._declare_when_eligible())
             if running.task.phase == pb.TRAIN and not running.not_eligible:
                 self._recounting = loop.create_task(self._recount())
         except TransportError as error:
@@ -268,13 +270,14 @@ class TaskRunner:
             self._broken(error)
 
     async def _make_reply(self, running: RunningTask) -> None:
-        """Sets ``running.reply``."""
+        """Sets ``running.reply``: a decline, or the result of a new or a kept call of the user's code."""
         if self._guard is not None and not await self._guard.admits(running):
             return
         if not await self._protection.admits(running):
             return
         work = running.work
         if work.call is None:
+            # A dropped call may still read the buffer into which the model is fetched.
             await self._code.idle()
             loop = asyncio.get_running_loop()
             work.began_at = loop.time()
@@ -320,7 +323,7 @@ class TaskRunner:
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
 
-    async def _recover(self) -> None:
+    async def _declare_when_eligible(self) -> None:
         """Waits until the silo is eligible again, and then sends Declare, so that it gets tasks again."""
         if self._guard is not None:
             await self._guard.until_eligible()

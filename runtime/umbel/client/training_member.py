@@ -104,10 +104,10 @@ class TrainingMember(Member):
             case "cancel":
                 self._tasks.cancel(message.cancel)
 
-    def _note_pooled(self, told: pb.Committed) -> None:
-        if told.pooled and told.pooled_round != self._pooled_round:
-            self._pooled_round = told.pooled_round
-            own_metrics.note_pooled(self._code.folders[0], self._code.job_uid, told.pooled_round, told.pooled)
+    def _note_pooled(self, committed: pb.Committed) -> None:
+        if committed.pooled and committed.pooled_round != self._pooled_round:
+            self._pooled_round = committed.pooled_round
+            own_metrics.note_pooled(self._code.folders[0], self._code.job_uid, committed.pooled_round, committed.pooled)
 
     def _check_terms(self, welcome: pb.Welcome) -> None:
         field = self._protection.disagreement(welcome)
@@ -122,7 +122,7 @@ class TrainingMember(Member):
         reconnected = self._code.joined
         if not reconnected:
             await self._join(link, welcome)
-        self._require_same(welcome)
+        self._require_same_job(welcome)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
         self._code.sends_columns = COLUMNS in welcome.features and self._protection.noise is None
@@ -171,9 +171,10 @@ class TrainingMember(Member):
             )
         try:
             self._protection.join(welcome.job_uid)
-            held = await self._preflight(link, welcome)
+            digests = await self._preflight(link, welcome)
             await self._code.join(welcome, self._protection.noise)
-            self._code.transfer.held, self._code.transfer.sha256 = held
+            # The model of the preflight is still in the buffer, so round 1 need not fetch it again.
+            self._code.transfer.held, self._code.transfer.sha256 = digests
         except LayoutError as error:
             raise RefusedError(f"the server's layouts do not fit this client: {error}") from None
 
@@ -197,7 +198,7 @@ class TrainingMember(Member):
         await preflight.run(self._code, welcome, fetch)
         return self._code.transfer.held, self._code.transfer.sha256
 
-    def _require_same(self, welcome: pb.Welcome) -> None:
+    def _require_same_job(self, welcome: pb.Welcome) -> None:
         """Raises RefusedError if the server now serves another job. Buffers and private parameters belong to the first
         one."""
         if welcome.job_uid != self._code.job_uid or layout(welcome.model_layout) != self._code.transfer.down:

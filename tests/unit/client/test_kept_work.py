@@ -103,8 +103,8 @@ async def test_a_running_training_goes_on_through_a_restart_of_the_server(server
     np.testing.assert_array_equal(update["w"], [4, 4, 4])
 
 
-@pytest.mark.parametrize("told", [HOURS, {}], ids=["new server", "older server"])
-async def test_a_finished_update_is_sent_again_with_its_receipt(server, tmp_path, told):
+@pytest.mark.parametrize("timeout_field", [HOURS, {}], ids=["new server", "older server"])
+async def test_a_finished_update_is_sent_again_with_its_receipt(server, tmp_path, timeout_field):
     class Counting(Adding):
         fits = 0
 
@@ -116,9 +116,9 @@ async def test_a_finished_update_is_sent_again_with_its_receipt(server, tmp_path
     app = Counting()
     async with running(app, server, tmp_path):
         session = await server.joined()
-        session.say(server.task(1, committed={}, **told))
+        session.say(server.task(1, committed={}, **timeout_field))
         first, _ = await server.updates.get()
-        (await restart(server, session)).say(server.task(1, attempt=2, committed={}, **told))
+        (await restart(server, session)).say(server.task(1, attempt=2, committed={}, **timeout_field))
         second, update = await server.updates.get()
     assert (second.epoch, second.attempt, app.fits) == (2, 2, 1)
     assert second.receipt == first.receipt != 0
@@ -135,7 +135,7 @@ async def test_a_training_goes_on_after_cancel_only_if_the_round_is_repeated(ser
         await reached(app.started)
         session.say(cancel(repeats=repeats))
         session.say(server.task(1, attempt=2, seconds_left=7200.0, **HOURS))
-        await logged(caplog, "due in 7")
+        await logged(caplog, "due in 7")  # about 7200 s: the second task has begun
         app.gate.set()
         header, _ = await server.updates.get()
     assert (header.attempt, header.steps_done, app.fits) == (2, 4, fits)
@@ -187,7 +187,8 @@ async def test_a_failed_training_is_tried_again(server, tmp_path):
         session.say(server.task(1, **HOURS))
         assert (await session.heard()).decline.reason == pb.DECLINE_ERROR
         session.say(server.task(1, attempt=2, **HOURS))
-        assert (await server.updates.get())[0].attempt == 2
+        header, _ = await server.updates.get()
+        assert header.attempt == 2
 
 
 async def test_a_training_outlasts_its_deadline_while_the_server_is_down(server, tmp_path, caplog):
@@ -242,7 +243,8 @@ async def test_a_slow_evaluation_is_not_ended_and_its_time_is_logged(server, tmp
         session.say(server.task(2, **HOURS))
         await asyncio.sleep(1.1)  # the event itself: it has to end clearly after its deadline
         app.gate.set()
-        assert (await server.updates.get())[0].round == 2
+        header, _ = await server.updates.get()
+        assert header.round == 2
     assert "round 1: the evaluation needed at least" in caplog.text
     assert "did not return" not in caplog.text
     assert lateness.read_lateness(tmp_path)["evaluation"].needed_seconds is not None

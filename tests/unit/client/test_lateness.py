@@ -14,9 +14,13 @@ def test_a_round_counts_once_although_its_seconds_come_later(tmp_path: Path) -> 
     lateness = Lateness(tmp_path)
     lateness.missed(1, evaluation=False, allowed_seconds=20, needed_seconds=None)
     lateness.missed(2, evaluation=False, allowed_seconds=20, needed_seconds=None)
-    assert read_lateness(tmp_path) == {"training": MissedDeadlines(2, 2, 20, None)}
+    assert read_lateness(tmp_path) == {
+        "training": MissedDeadlines(count=2, round=2, allowed_seconds=20, needed_seconds=None)
+    }
     lateness.missed(2, evaluation=False, allowed_seconds=20, needed_seconds=45.5)
-    assert read_lateness(tmp_path) == {"training": MissedDeadlines(2, 2, 20, 45.5)}
+    assert read_lateness(tmp_path) == {
+        "training": MissedDeadlines(count=2, round=2, allowed_seconds=20, needed_seconds=45.5)
+    }
 
 
 def test_a_task_in_time_ends_only_the_series_of_its_kind(tmp_path: Path) -> None:
@@ -41,7 +45,9 @@ def test_a_restarted_client_counts_on_and_repeats_the_count_in_its_new_log(
     caplog.clear()
     with caplog.at_level(logging.INFO):
         restarted = Lateness(tmp_path)
-    assert parse_lateness(caplog.text.encode()) == {"training": MissedDeadlines(1, 1, 20, 45)}
+    assert parse_lateness(caplog.text.encode()) == {
+        "training": MissedDeadlines(count=1, round=1, allowed_seconds=20, needed_seconds=45)
+    }
     restarted.missed(2, evaluation=False, allowed_seconds=20, needed_seconds=44)
     assert read_lateness(tmp_path)["training"].count == 2
 

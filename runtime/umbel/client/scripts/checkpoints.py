@@ -38,7 +38,7 @@ PACKED = "umbel/script"
 NOT_PACKED = np.zeros(1, np.uint8)  # its value in a real silo: 0.4.0 fails on it, and would otherwise begin anew
 
 
-def is_in(state: Mapping[str, Any]) -> bool:
+def has_checkpoint(state: Mapping[str, Any]) -> bool:
     return PACKED in state
 
 
@@ -57,7 +57,7 @@ def count_lost_rounds(state: Mapping[str, Any], version: int) -> int:
     """Returns how many committed rounds the model of this version lacks, although the script is past their epochs.
 
     A silo keeps only two checkpoints. So if the server's state is restored from an older backup, the script cannot
-    follow it back.
+    follow it back. With a checkpoint of round 10 and the model of version 7, three rounds are lost.
     """
     if REFERENCE not in state:
         return 0
@@ -71,7 +71,7 @@ def referred_to(reference: Any, parent: Path) -> Checkpoint:
 
 
 def seal(folder: Path) -> None:
-    """Raises OSError."""
+    """Writes the folder's digests, and waits until all of it is on the disk. Raises OSError."""
     _write_digests(folder)
     for path in (*folder.rglob("*"), folder, folder.parent):
         files.sync(path)
@@ -82,6 +82,7 @@ def _write_digests(folder: Path) -> None:
     if (folder / DIGESTS).exists():
         return
     digests = {}
+    # The script has hashed some files while it wrote them. Those need not be read again.
     for path in list(folder.glob(f"*{DIGEST}")):
         digests[path.stem] = path.read_text()
         path.unlink()
@@ -137,14 +138,14 @@ def remove_others(parent: Path, needed: Collection[str]) -> None:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-def packed(folder: Path) -> Any:
+def pack(folder: Path) -> Any:
     file = io.BytesIO()
     with tarfile.open(fileobj=file, mode="w") as archive:
         archive.add(folder, ".")
     return np.frombuffer(file.getvalue(), np.uint8)
 
 
-def unpacked(state: Mapping[str, Any], folder: Path) -> Checkpoint:
+def unpack(state: Mapping[str, Any], folder: Path) -> Checkpoint:
     """Writes the checkpoint that a state holds as bytes into a new folder. Raises OSError."""
     data = state[PACKED]
     folder.mkdir(parents=True)

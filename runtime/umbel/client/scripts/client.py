@@ -1,4 +1,9 @@
-"""Presents a script to the participant as a client, so that every strategy, codec and protection works with it."""
+"""Presents a script to the participant as a client, so that every strategy, codec and protection works with it.
+
+The script runs in a process of its own, and waits inside its loop between two tasks. A new process resumes from a
+checkpoint. The best one is from the *top of the round*, where the loop's body begins: from there, no epoch that was
+committed is repeated.
+"""
 
 from __future__ import annotations
 
@@ -78,14 +83,15 @@ class ScriptClient(Client):
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
         self._command = command
         self._paths = [os.path.abspath(path) for path in paths]
-        found = command.folder_among(self._paths)
-        if found is None:
+        folder = command.folder_among(self._paths)
+        if folder is None:
             raise Unsuitable(f"there is no file {command.script}; name it relative to the manifest's folder")
-        self._folder = found
+        self._folder = folder
         self._process: ScriptProcess | None = None
         self._started: LoopReached | None = None
-        self._untold: tuple[Remark, ...] = ()  # those of the start and of an evaluation go with the next training
-        self._version = -1  # the newest one that the process has got
+        # Those of the start and of an evaluation go with the next training.
+        self._pending_remarks: tuple[Remark, ...] = ()
+        self._version = -1  # of the newest model that the process has got; -1 if it has had no task
         self._last_training = (0, b"")  # the round of the last one, and the digest of its model
         self._waits_before_loop = False  # it has resumed at the top of a round, and has had no training since
         self._validates_initial = False  # the last task was the evaluation of the initial model
@@ -132,7 +138,7 @@ class ScriptClient(Client):
 
     def check_model(self, job: Context, zeros: object) -> None:
         """Raises Unsuitable if the model of `initial` cannot be trained with the job's strategy."""
-        if _is_watched(job) and self._initial.addresses is None:
+        if _needs_optimizer_hooks(job) and self._initial.addresses is None:
             raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
 
     def check_initial_evaluation(self) -> None:
@@ -147,7 +153,7 @@ class ScriptClient(Client):
 
     def num_examples(self, ctx: Context) -> int:
         """A silo counts before it joins, so another model is found before round 1."""
-        started = self._started or self._running(ctx).started
+        started = self._started or self._ensure_process(ctx).started
         if ctx._job is not None:
             _check_model(started, ctx._job)
         return started.examples
@@ -155,7 +161,9 @@ class ScriptClient(Client):
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         terms = ctx._terms
         progress = ctx._progress
-        task = ScriptTask("train", share=progress.share, most_steps=progress.most_steps, watched=_is_watched(ctx))
+        task = ScriptTask(
+            "train", share=progress.share, most_steps=progress.most_steps, watched=_needs_optimizer_hooks(ctx)
+        )
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
         task = replace(task, needs_steps=strategies.has(ctx.strategy, Trait.STEP_COUNTS))
         if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
@@ -179,7 +187,7 @@ class ScriptClient(Client):
         ctx.state[checkpoints.REFERENCE] = checkpoints.reference_to(trained.checkpoint, ctx.round, self.lost_rounds)
         if self.started_by is StartedBy.SIMULATION:
             self.complete_checkpoint()
-            ctx.state[checkpoints.PACKED] = checkpoints.packed(self.checkpoint)
+            ctx.state[checkpoints.PACKED] = checkpoints.pack(self.checkpoint)
             checkpoints.remove_others(self.checkpoint.parent, [self.checkpoint.name])
         if self.restarts:
             self.close()
@@ -200,7 +208,7 @@ class ScriptClient(Client):
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         evaluated = self._ask(ScriptTask("evaluate"), parameters, ctx)
-        self._untold += ctx._progress.remarks
+        self._pending_remarks += ctx._progress.remarks
         if not isinstance(evaluated, Validated):
             raise Done("the script does not validate this model")
         return Evaluation(*evaluated)
@@ -210,13 +218,14 @@ class ScriptClient(Client):
         self._ask(ScriptTask("finish", plain_mean=True), parameters, ctx)  # a real silo is told no strategy here
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
+        """Passes a task to the script. After any failure its process is closed, so that the next task resumes."""
         try:
             try:
                 return self._resume_and_ask(task, parameters, ctx, None)
             except _TrialRestart as restart:
                 self._process = None
                 self._version = -1
-                self._untold = ctx._progress.remarks
+                self._pending_remarks = ctx._progress.remarks
                 return self._resume_and_ask(task, parameters, ctx, Checkpoint(restart.folder, at_top=True))
         except BaseException:
             self.close()
@@ -225,7 +234,8 @@ class ScriptClient(Client):
     def _resume_and_ask(
         self, task: ScriptTask, parameters: dict[str, Any], ctx: Context, saved: Checkpoint | None
     ) -> Answer:
-        version = ctx.round - (task.kind == "train")
+        """Passes a task to a process that can do it: the running one, or a new one that resumes from a checkpoint."""
+        version = ctx.round - 1 if task.kind == "train" else ctx.round
         # If the server has gone back to an earlier checkpoint, the script's work is that of a model that is gone.
         if version < self._version or self._has_other_model(task, parameters, ctx):
             self.close()
@@ -235,19 +245,19 @@ class ScriptClient(Client):
         if self._version >= 0 and validates_initial != self._validates_initial:
             self.close()
         self._validates_initial = validates_initial
-        if task.kind == "finish" and self._waits_before_loop:  # see `_saved`
+        if task.kind == "finish" and self._waits_before_loop:  # see `_choose_checkpoint`
             self.close()
-        resumes = self._version < 0 and checkpoints.is_in(ctx.state)
+        resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state)
         if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()
         if resumes and saved is None:
-            saved = self._saved(task, ctx)
-        process = self._running(ctx, saved)
+            saved = self._choose_checkpoint(task, ctx)
+        process = self._ensure_process(ctx, saved)
         if saved or task.kind != "evaluate":
             is_at_top = bool(saved and saved.at_top and not process.started.has_trainer)
             self._waits_before_loop = is_at_top and task.kind == "evaluate"
-        ctx._progress.remarks = self._untold
-        self._untold = ()
+        ctx._progress.remarks = self._pending_remarks
+        self._pending_remarks = ()
         if self._version < 0:
             _check_layout(process.started, {name: array.shape for name, array in parameters.items()})
             _check_frozen(process.started, dict(ctx._job.model.frozen))
@@ -259,10 +269,13 @@ class ScriptClient(Client):
         task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
         if task.kind == "train":
             self._last_training = (task.round, task.digest)
+        # A real silo's script reads the model from shared memory. Only the other tensors go through the pipe.
         shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
         others = {name: array for name, array in parameters.items() if name not in shared}
         tensors = {MODEL: others, CORRECTION: ctx._terms.correction or {}}
-        return process.ask(task, tensors, partial(_take, parameters), ctx._progress, partial(self._note_top, ctx))
+        return process.ask(
+            task, tensors, partial(_copy_tensor, parameters), ctx._progress, partial(self._note_top, ctx)
+        )
 
     def _has_other_model(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> bool:
         """Whether the task is a further attempt at the round that the script has trained, but with another model."""
@@ -273,24 +286,24 @@ class ScriptClient(Client):
         return digest_of(parameters.items()) != last_digest
 
     def _wants_top(self, ctx: Context) -> bool:
-        """A simulation's state is complete in itself, and so has no place for a later checkpoint."""
+        """Whether the script should save at the top of a round. A simulation's state has no room for that."""
         return checkpoints.REFERENCE in ctx.state and (self.started_by is StartedBy.SILO or self.restarts)
 
     def _note_top(self, ctx: Context, folder: Path) -> None:
         if self.restarts:
             raise _TrialRestart(folder)
-        committed = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoints(ctx)).folder
+        committed = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoint_folder(ctx)).folder
         if ctx.rank == 0 and folder != committed:
             with contextlib.suppress(OSError):  # the committed checkpoint is enough for a restart
                 checkpoints.set_successor(committed, folder, ctx.round)
 
-    def _saved(self, task: ScriptTask, ctx: Context) -> Checkpoint:
+    def _choose_checkpoint(self, task: ScriptTask, ctx: Context) -> Checkpoint:
         """Returns the checkpoint from the top of the open round, or that of the silo's state. Raises DamagedState."""
         if checkpoints.is_packed(ctx.state):
-            parent = self._temporary_folder(ctx) if ctx.rank else self._checkpoints(ctx)
-            saved = checkpoints.unpacked(ctx.state, new_folder(parent))
+            parent = self._temporary_folder(ctx) if ctx.rank else self._checkpoint_folder(ctx)
+            saved = checkpoints.unpack(ctx.state, new_folder(parent))
         else:
-            saved = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoints(ctx))
+            saved = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoint_folder(ctx))
             top = None if task.kind == "finish" else checkpoints.successor_of(saved.folder, ctx.round)
             if top and _is_intact(top):
                 saved = Checkpoint(top, at_top=True)
@@ -300,7 +313,7 @@ class ScriptClient(Client):
         # At the job's end, the script has to pass through its loop, or the code after it would lack its variables.
         return saved._replace(at_top=False) if task.kind == "finish" else saved
 
-    def _checkpoints(self, ctx: Context) -> Path:
+    def _checkpoint_folder(self, ctx: Context) -> Path:
         """Returns the folder in which the script saves."""
         if self.started_by is StartedBy.SIMULATION:
             return self._temporary_folder(ctx)
@@ -312,7 +325,7 @@ class ScriptClient(Client):
 
     def _use_own_private(self, process: ScriptProcess, parameters: dict[str, Any], ctx: Context) -> None:
         """Replaces the private tensors of `initial`, which are the sample's, with those of this silo's script."""
-        if checkpoints.is_in(ctx.state):
+        if checkpoints.has_checkpoint(ctx.state):
             self._first_private = {}
         elif self._version < 0 and (names := [name for name in parameters if matches(name, ctx._local_parameters)]):
             process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, Progress())
@@ -322,7 +335,7 @@ class ScriptClient(Client):
         for name, array in self._first_private.items():
             np.copyto(parameters[name], array, casting="unsafe")
 
-    def _running(self, ctx: Context, saved: Checkpoint | None = None) -> ScriptProcess:
+    def _ensure_process(self, ctx: Context, saved: Checkpoint | None = None) -> ScriptProcess:
         if self._process is None:
             if self._command.reads_data and ctx.dataset.path is None:
                 remedy = f"give it with --data {ctx.dataset.name}=PATH, or in the site file"
@@ -333,7 +346,7 @@ class ScriptClient(Client):
                 process = replace(process, first_gpu=self.simulated_silos.index(ctx.silo))
             self._process = self._start(ctx.dataset.path or Path(), ctx, process, state, saved)
             self._started = self._process.started
-            self._untold += self._process.remarks
+            self._pending_remarks += self._process.remarks
         return self._process
 
     def _start(
@@ -348,15 +361,15 @@ class ScriptClient(Client):
         # A real silo has its values in its command, and takes none from the server.
         if process.started_by is StartedBy.SIMULATION:
             command = command.with_values(ctx.config)
-        arguments = [word.replace(DATA, str(data.absolute())) for word in command.filled().args]
+        arguments = [argument.replace(DATA, str(data.absolute())) for argument in command.filled().args]
         start = ScriptStart(
             [str(self._folder / command.script), *arguments],
             self._paths,
             replace(process, seed=ctx.seed),
             ctx.data,
             ctx.role,
-            _place(ctx) if ctx.world_size > 1 else None,
-            self._checkpoints(ctx),
+            _describe_rank(ctx) if ctx.world_size > 1 else None,
+            self._checkpoint_folder(ctx),
             saved,
             self.shared if folder else None,
         )
@@ -371,17 +384,17 @@ def _is_intact(folder: Path) -> bool:
     return True
 
 
-def _place(ctx: Context) -> RankPlace:
+def _describe_rank(ctx: Context) -> RankPlace:
     address = urlsplit(ctx.rendezvous)
     return RankPlace(ctx.rank, ctx.world_size, ctx.local_rank, address.hostname or "", address.port or 0)
 
 
-def _take(parameters: Mapping[str, Any], name: str, array: Any) -> None:
+def _copy_tensor(parameters: Mapping[str, Any], name: str, array: Any) -> None:
     """The script's process has checked that both are integers, or neither."""
     np.copyto(parameters[name], array, casting="unsafe")
 
 
-def _is_watched(ctx: Context) -> bool:
+def _needs_optimizer_hooks(ctx: Context) -> bool:
     """Whether the strategy changes the gradients, or needs the number of the optimizer's steps."""
     return (
         bool(ctx.strategy_parameters.get("mu")) or ctx._terms.needed or strategies.has(ctx.strategy, Trait.STEP_COUNTS)
@@ -415,8 +428,9 @@ def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
 def _check_layout(started: LoopReached, shapes: Mapping[str, tuple[int, ...]]) -> None:
     """Raises OtherModel unless the script's model has these ``shapes``, by name."""
     model = started.model
-    own = {names[0] for names in model.tied if shapes.keys().isdisjoint(names)} - set(model.frozen)
-    for name in sorted({*own, *shapes}):
+    # The job needs only one name of tied tensors, and may lack frozen ones. Anything else that it lacks is surplus.
+    surplus = {names[0] for names in model.tied if shapes.keys().isdisjoint(names)} - set(model.frozen)
+    for name in sorted({*surplus, *shapes}):
         here = model.shapes.get(name)
         there = shapes.get(name)
         if here != there:

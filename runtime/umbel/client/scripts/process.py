@@ -58,26 +58,28 @@ class ScriptProcess:
         self._name = os.path.basename(start.command[0])
         self._failed = threading.Event()
         self._has_terminal = folder is not None and not simulated and os.isatty(0)  # as with `umbel run --silo`
-        held = contextlib.ExitStack()
-        self.close = weakref.finalize(self, held.close)
-        output = held.enter_context((folder / LOG).open("ab")) if folder and simulated else None
-        errors = output if folder else held.enter_context(_shown_on_failure(self._failed))
-        own = folder or Path(held.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
-        directory = held.enter_context(workdir.for_child(own, shared=folder is not None, alone=not start.place))
-        self._connection, theirs = Pipe()
-        held.enter_context(self._connection)
+        resources = contextlib.ExitStack()
+        # The script is also killed if this object is collected, or the interpreter exits.
+        self.close = weakref.finalize(self, resources.close)
+        output = resources.enter_context((folder / LOG).open("ab")) if folder and simulated else None
+        errors = output if folder else resources.enter_context(_shown_on_failure(self._failed))
+        parent = folder or Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
+        directory = resources.enter_context(workdir.for_child(parent, shared=folder is not None, alone=not start.place))
+        self._connection, child_end = Pipe()
+        resources.enter_context(self._connection)
         environment = variables(start.process.started_by, start.process.first_gpu)
-        with theirs:
+        with child_end:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "umbel.client.scripts", str(theirs.fileno())],
-                pass_fds=[theirs.fileno(), start.shared.descriptor] if start.shared else [theirs.fileno()],
+                [sys.executable, "-P", "-m", "umbel.client.scripts", str(child_end.fileno())],
+                pass_fds=[child_end.fileno(), start.shared.descriptor] if start.shared else [child_end.fileno()],
                 stdin=None if self._has_terminal else subprocess.DEVNULL,
                 stdout=output if folder else subprocess.DEVNULL,
                 stderr=errors,
                 env=environment | {lifeline.VARIABLE: str(os.getpid())},
             )
-        held.callback(self._process.wait)
-        held.callback(self._process.kill)
+        # These run in reverse order: first kill, then wait.
+        resources.callback(self._process.wait)
+        resources.callback(self._process.kill)
         request = start._replace(process=replace(start.process, workdir=directory))
         starting = Progress()
         started = self._serve(request, {}, lambda *_: None, starting, lambda folder: None)
@@ -99,10 +101,10 @@ class ScriptProcess:
             return Nothing(ended=True)
         self.wait_until_saved()
         answer = self._serve(task, tensors, take, progress, at_top)
-        if not _fits(answer, task):
+        if not _is_valid_answer(answer, task):
             self.close()
             fault = f"{self._name} has answered the task {task.kind!r} with {type(answer).__name__}"
-            raise _described(ScriptFailed(f"{fault}; let it begin its loop or its trainer only once"), CODE, "")
+            raise _attach_failure(ScriptFailed(f"{fault}; let it begin its loop or its trainer only once"), CODE, "")
         self._is_saving = isinstance(answer, Trained)
         if isinstance(answer, Nothing) and answer.ended:
             self.ended = True
@@ -125,6 +127,7 @@ class ScriptProcess:
         progress: Progress,
         at_top: Callable[[Path], None],
     ) -> Answer:
+        """Sends a request, and handles the script's messages until one of them is the answer."""
         with self._closed_on_failure():
             self._connection.send(request)
             while not isinstance(message := self._receive(progress), Answer):
@@ -134,7 +137,7 @@ class ScriptProcess:
                     at_top(message.folder)
                 elif isinstance(message, Remark):
                     progress.remarks += (message,)
-                else:
+                else:  # the script asks for a group of tensors by its name; None ends the group
                     for name, array in tensors[message].items():
                         self._connection.send(NamedArray(name, array))
                     self._connection.send(None)
@@ -148,7 +151,7 @@ class ScriptProcess:
             self._failed.set()
             how = describe_end(self._process.wait())
             self.close()
-            raise _described(ScriptFailed(f"{self._name} {how}"), MEMORY if how == KILLED else CODE, "") from None
+            raise _attach_failure(ScriptFailed(f"{self._name} {how}"), MEMORY if how == KILLED else CODE, "") from None
         except BaseException as error:
             self._failed.set()
             self.close()
@@ -168,10 +171,10 @@ class ScriptProcess:
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
         kind = Unsuitable if message.misuse else ScriptFailed
-        raise _described(kind(message.text), message.reason, message.exception)
+        raise _attach_failure(kind(message.text), message.reason, message.exception)
 
 
-def _fits(answer: Answer, task: ScriptTask) -> bool:
+def _is_valid_answer(answer: Answer, task: ScriptTask) -> bool:
     if isinstance(answer, Nothing):
         return answer.ended or task.kind in ("initial", "evaluate")
     return isinstance(answer, Trained if task.kind == "train" else Validated)
@@ -187,7 +190,7 @@ def _shown_on_failure(failed: threading.Event) -> Iterator[IO[str]]:
             sys.stderr.write(file.read())
 
 
-def _described(error: Exception, reason: str, exception: str) -> Exception:
+def _attach_failure(error: Exception, reason: str, exception: str) -> Exception:
     """Adds what `umbel.common.failure` would have found in the script's own exception."""
     vars(error).update(failure=reason, exception=exception)
     return error
