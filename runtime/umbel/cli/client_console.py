@@ -53,6 +53,8 @@ class ProgressLines(logging.Handler):
                 phase = "training" if is_training else "evaluating"
                 line = f"{phase} in round {number}: deadline in {as_duration(seconds_left - LONG_SECONDS)}"
                 self._long_task = asyncio.get_running_loop().call_later(LONG_SECONDS, lambda: _print(line, err=True))
+            case progress.PreparationClosed():
+                _print(f"waiting for the run to start its rounds (see {self._log_file})", err=True)
             case progress.OutageBegan():
                 _print(f"cannot reach the run; reconnecting until it is back (see {self._log_file})", err=True)
 

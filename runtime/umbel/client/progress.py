@@ -41,6 +41,11 @@ class OutageBegan:
     """The server cannot be reached. There is one such event, however often the client tries."""
 
 
+@dataclass(frozen=True, slots=True)
+class PreparationClosed:
+    """The server of ``spec.prepare`` has ended its session in order. It does so when it is done, or is stopped."""
+
+
 class RoundProgress:
     """Tells from the server's messages when a round has ended, since there is no message for that."""
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
+from umbel.client import progress
 from umbel.client.current_session import Link
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.messages import TRAINING_FEATURES
@@ -17,6 +19,8 @@ from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.answering_member import AnsweringMember
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Connection
+
+log = logging.getLogger("umbel.client")
 
 
 class _Prepared(Exception):
@@ -49,6 +53,16 @@ class PreparingMember(AnsweringMember):
 
     async def _begin(self) -> None:
         """The code is imported only for a server that still prepares."""
+
+    async def _connect_and_talk(self) -> str | None:
+        outcome = await super()._connect_and_talk()
+        was_welcomed = bool(self.job_uid) and self._failed_sessions == 0
+        if outcome is None and was_welcomed:
+            # In every job, nobody listens until the server of the rounds has started. So this is no outage to announce.
+            self._failed_sessions = 1
+            log.info("the preparation's server ended the session; waiting for the rounds")
+            progress.events.info(progress.PreparationClosed())
+        return outcome
 
     def _check_terms(self, welcome: pb.Welcome) -> None:
         if not welcome.HasField("program"):
