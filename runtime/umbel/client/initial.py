@@ -35,7 +35,7 @@ from umbel.errors import UmbelError, described, place_of
 from umbel.frameworks.common.adapter import Adapter
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
-from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsupported
+from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context
 from umbel.sdk.gradient_terms import GradientTerms
@@ -288,6 +288,8 @@ def main(arguments: list[str] | None = None) -> int:
         if isinstance(error, Unsupported) and given.optional and not ScriptCommand.of(given.client):
             return 0
         script_error = error.__context__
+        if isinstance(script_error, Unsuitable) and ScriptCommand.of(given.client):
+            return _refused(str(error), exit_codes.SCRIPT_REFUSED)
         if isinstance(script_error, ScriptFailed) and not exception_text(script_error).startswith(
             "ModuleNotFoundError"
         ):

@@ -51,6 +51,10 @@ class UnfitClient(InitialModelError):
     """The error that the app cannot train in this job, so a file cannot stand in for its `initial`."""
 
 
+class ScriptRefused(InitialModelError):
+    """The error that the script uses Umbel wrongly. Its text already has the remedy."""
+
+
 @dataclass(frozen=True, slots=True)
 class LoadedModel:
     """A model as a file or the app's `initial` has given it.
@@ -110,7 +114,7 @@ async def initial_model(
         try:
             made = await from_app(job, paths, temporary)
         except InitialModelError as error:
-            if job.spec.app.script and not isinstance(error, UnfitClient):
+            if job.spec.app.script and not isinstance(error, UnfitClient | ScriptRefused):
                 raise InitialModelError(f"{error}; {NO_GPU}") from None
             raise
         assert made is not None, "it is not optional"
@@ -338,7 +342,11 @@ async def from_app(
         except initial_process.OverLimit as error:
             raise InitialModelError(str(error)) from None
         if code != 0:
-            kind = UnfitClient if code == exit_codes.MISCONFIGURED else InitialModelError
+            kinds: dict[int | None, type[InitialModelError]] = {
+                exit_codes.MISCONFIGURED: UnfitClient,
+                exit_codes.SCRIPT_REFUSED: ScriptRefused,
+            }
+            kind = kinds.get(code, InitialModelError)
             raise kind(initial_process.fault_of_app(stderr.decode(errors="replace"), code))
         return None if file is not None and not out.exists() else read_safetensors(out)
 
