@@ -51,6 +51,15 @@ def study(tmp_path: Path) -> Study:
     return made
 
 
+def test_a_refusal_ends_with_its_own_remedy(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0])
+    lines = ["from umbel import script", "assert script._run._silo.reads_sample", "script.attach({})"]
+    (study.folder / "train.py").write_text("\n".join(lines))
+    with pytest.raises(umbel.UmbelError, match="give it the Trainer") as refused:
+        study.run("train.py", "{data}")
+    assert "GPU" not in str(refused.value)
+
+
 def test_without_the_file_the_server_names_the_command(study: Study) -> None:
     with pytest.raises(umbel.UmbelError, match=r"NVIDIA driver.*with no GPU and no data.*`umbel initial`"):
         study.run("train.py", "{data}", "1")

@@ -47,6 +47,7 @@ class PlayedSilo:
 
     ranks = 1
     rank = 0
+    reads_sample = False
 
     def __init__(
         self,
@@ -243,6 +244,7 @@ def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: 
         ("lightning", "inner-validation", "val_check_interval would validate the silo's own model"),
         ("lightning", "timed-validation", "give it a number of batches"),
         ("lightning", "interval-inside-step", "make it a multiple of accumulate_grad_batches"),
+        ("lightning", "steps-over-epochs", "also the number of batches in an epoch"),
         ("transformers", "inner-validation", "eval_steps to a multiple of 3"),
         ("lightning", "uncounted", "held-out examples cannot be counted"),
         ("keras", "uncounted", "held-out examples cannot be counted"),
@@ -258,14 +260,39 @@ def test_a_mistake_is_refused_before_any_training(study: Study, framework: str, 
     assert not silo.steps
 
 
-@pytest.mark.parametrize("framework", FRAMEWORKS)
-def test_a_test_silo_validates_each_model_as_a_training_silo_does(study: Study, framework: str) -> None:
-    (trains := PlayedSilo(total=1)).play(study, framework, "")
+@pytest.mark.parametrize("features", ["long-interval", "steps-over-epochs"])
+def test_the_sample_need_not_fit_the_interval(study: Study, features: str) -> None:
+    class Answered(BaseException):
+        pass
+
+    class Server(PlayedSilo):
+        reads_sample = True
+
+        def answer(self, answer: Any, tensors: Iterable[tuple[str, Any]] = (), save: Any = None) -> None:
+            super().answer(answer, tensors)
+            if self.model:
+                raise Answered
+
+    plain, with_interval = Server(), Server()
+    for server, chosen in ((plain, ""), (with_interval, features)):
+        with pytest.raises(Answered):
+            server.play(study, "lightning", chosen)
+    assert_equal(with_interval.model, plain.model)
+
+
+@pytest.mark.parametrize(
+    ("framework", "features", "held_out"),
+    [*((name, "", 32) for name in FRAMEWORKS), ("keras", "split uncounted declared", 8)],
+)
+def test_a_test_silo_validates_each_model_as_a_training_silo_does(
+    study: Study, framework: str, features: str, held_out: int
+) -> None:
+    (trains := PlayedSilo(total=1)).play(study, framework, features)
     tests = PlayedSilo(total=1, kind="evaluate")
     tests.model = trains.model
     with mock.patch.object(script, "_role", "Evaluate"):
-        assert_equal(tests.play(study, framework, ""), trains.model)
-    assert (tests.steps, tests.counts, tests.losses) == ([], {32}, pytest.approx(trains.losses))
+        assert_equal(tests.play(study, framework, features), trains.model)
+    assert (tests.steps, tests.counts, tests.losses) == ([], {held_out}, pytest.approx(trains.losses))
 
 
 @pytest.mark.parametrize("framework", FRAMEWORKS)

@@ -389,7 +389,7 @@ class ScriptRun(ABC):
         if self._epoch is Epoch.REPORTED:
             raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
         validated = Validated(examples, self._check_metrics("report", metrics))
-        # Round 0 is evaluated only in a job without training. Its test silos get no pooled values, and need none.
+        # Round 0 evaluates the initial model. No training in this process follows it, so it needs no pooled values.
         only_evaluates = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
         if self._model.has_changed():
             self._withhold("other weights")

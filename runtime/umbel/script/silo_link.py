@@ -49,6 +49,7 @@ class SiloLink:
     ranks = 1  # of the silo
     rank = 0
     device = 0  # the number of this rank's GPU
+    reads_sample = False  # the script runs only for the job's initial model, and will not train
 
     def __init__(self, connection: Connection) -> None:
         self.task = ScriptTask("initial")

@@ -42,7 +42,7 @@ validation = (
     {"validation_split": 0.5} if "split" in features else {"validation_data": (held_out[:, :3], held_out[:, 3])}
 )
 rows = rows if "split" in features else train
-script.attach(model)
+script.attach(model, held_out=8 if "declared" in features else None)
 model.fit(
     rows[:, :3], rows[:, 3], 8, 6, 0, chosen, validation_steps=1 if "uncounted" in features else None, **validation
 )

@@ -83,6 +83,8 @@ settings = {
     "interval-of-one": {"val_check_interval": 1},
     "interval-of-two": {"val_check_interval": 2, "accumulate_grad_batches": 2},
     "interval-inside-step": {"val_check_interval": 3, "accumulate_grad_batches": 2},
+    "long-interval": {"val_check_interval": 1000},
+    "steps-over-epochs": {"val_check_interval": 3, "accumulate_grad_batches": 3, "check_val_every_n_epoch": None},
     "limit": {"limit_train_batches": 2},
     "mixed": {"precision": "bf16-mixed"},
     "scaler": {"plugins": pl.plugins.MixedPrecision("16-mixed", "cpu", torch.amp.GradScaler("cpu", 2.0**22))},

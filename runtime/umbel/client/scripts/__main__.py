@@ -61,6 +61,7 @@ def main() -> int:
                 silo = RankLink(connection, start.place)
             silo.checkpoints = start.checkpoints
             silo.resumed = start.resumed
+            silo.reads_sample = process.started_by is StartedBy.SERVER
             silo.shared = _mapped(start.shared) if start.shared else {}
             silo.at_loop = process.check_gpus
             if process.started_by is StartedBy.SIMULATION:  # another silo's script gets the GPU in the meantime

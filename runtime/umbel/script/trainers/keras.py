@@ -94,9 +94,12 @@ def _evaluate_each_model(run: TrainerRun, model: Any, call: dict[str, Any], held
 def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
     """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
     data = call.get("validation_data")
-    if data is None:  # validation_split holds out the last rows
+    if data is None:
+        # With validation_steps, `fit` validates only the split's first rows. A test silo may have no split.
+        split = call.get("validation_split")
+        first_row = _count_training_rows(len(_get_countable_rows(call["x"])), split) if split else -held_out
         arrays = (call["x"], call.get("y"), call.get("sample_weight"))
-        data = keras.tree.map_structure(lambda array: None if array is None else array[-held_out:], arrays)
+        data = keras.tree.map_structure(lambda array: None if array is None else array[first_row:], arrays)
     x, y, weights = keras.utils.unpack_x_y_sample_weight(data)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")

@@ -48,6 +48,12 @@ def run_training(
     # An int is a number of batches, and a float a fraction of an epoch. The default is 1.0.
     if not isinstance(interval, int) and interval != 1:
         raise ScriptError(OTHER_INTERVAL)
+    has_intervals = isinstance(interval, int)
+    if has_intervals and trainer.val_check_interval % trainer.accumulate_grad_batches:
+        raise ScriptError(INSIDE_STEP)
+    if has_intervals and run.reads_sample:
+        # Lightning refuses an interval that is longer than the data. No batch of the sample is trained on anyway.
+        trainer.val_check_interval = 1
     lightning = importlib.import_module("lightning.pytorch" if package == "lightning" else package)
     strategies = lightning.strategies
     is_supported = isinstance(trainer.strategy, strategies.DDPStrategy) or trainer.world_size == 1
@@ -57,7 +63,7 @@ def run_training(
     for name in AVERAGING:
         if any(isinstance(callback, getattr(lightning.callbacks, name, ())) for callback in trainer.callbacks):
             run.closes_by = name
-    rounds = LightningIntervals if isinstance(interval, int) else LightningEpochs
+    rounds = LightningIntervals if has_intervals and not run.reads_sample else LightningEpochs
     hooks = LightningTests if run.is_test_silo else rounds
     # Lightning has two packages, whose classes do not mix. So the base class is known only now.
     base = lightning.Callback
@@ -275,9 +281,8 @@ class LightningIntervals(LightningRounds):
         self._loaded = checkpoint.get(INSIDE_EPOCH)
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
-        accumulated = trainer.accumulate_grad_batches
         spans_epochs = trainer.check_val_every_n_epoch is None and math.isfinite(trainer.num_training_batches)
-        if trainer.val_check_interval % accumulated or (spans_epochs and trainer.num_training_batches % accumulated):
+        if spans_epochs and trainer.num_training_batches % trainer.accumulate_grad_batches:
             raise ScriptError(INSIDE_STEP)
         super().on_train_start(trainer, module)
         if self._loaded:

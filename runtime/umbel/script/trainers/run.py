@@ -77,6 +77,10 @@ class TrainerRun(ScriptRun):
             self.resumed = self._folder / TRAINER
 
     @property
+    def reads_sample(self) -> bool:
+        return self._silo.reads_sample
+
+    @property
     def has_open_round(self) -> bool:
         return bool(self._round)
 
