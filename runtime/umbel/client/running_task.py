@@ -107,10 +107,15 @@ class RunningTask:
         allowed = work.due_at - work.asked_at if is_partial else None
         return EarlierWork(self.task, failed=work.call is None or work.has_failed, cut_short_after=allowed)
 
+    @property
+    def may_send_partial(self) -> bool:
+        """False also for the repeat of a sum that was unmasked: two sums must not differ in one silo's progress."""
+        return self.task.phase == pb.TRAIN and self.task.accepts_partial and self.work.steps is None
+
     def wrap_up(self) -> None:
         """Stops the training early, so that its partial result is sent. Does nothing if the job takes no partial
         updates, because the training may still finish in time."""
-        if self.task.phase == pb.TRAIN and self.task.accepts_partial and self.work.steps is None:
+        if self.may_send_partial:
             self.work.stop()
 
     def repeat(self, steps: int) -> None:

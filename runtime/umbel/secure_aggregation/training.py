@@ -60,7 +60,7 @@ def mask_update(
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
     open_sum.steps = [header.steps_done, header.steps_planned]
     # Nothing says how far such a training came. A third element keeps a later, full one from matching in the journal.
-    # Two stopped ones would match, but the client does not stop a repeated training for a deadline.
+    # Two stopped ones would match, but the client sends no partial result of a repeated training.
     if stopped and not header.steps_done:
         open_sum.steps.append(1)
     blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)

@@ -14,6 +14,7 @@ import pytest
 
 from umbel import Evaluation, Update
 from umbel.client.eligibility.guard import EligibilityGuard
+from umbel.client.running_task import RunningTask
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import EAGER, Adding, FakeServer, FakeSession, member
@@ -255,3 +256,19 @@ async def test_a_silo_that_stops_being_eligible_before_the_first_step_sends_noth
         rules.reason = WHY
         await declined(session)
     assert server.updates.empty()
+
+
+@pytest.mark.parametrize(("is_repeat", "sent"), [(False, pb.UpdateHeader), (True, pb.Decline)])
+async def test_the_repeat_of_an_unmasked_sum_sends_no_partial_update(is_repeat, sent):
+    """The journal cannot tell two stopped trainings apart if the code counts no steps."""
+    running = RunningTask(pb.Task(phase=pb.TRAIN, round=1, accepts_partial=True), deadline=0.0)
+    if is_repeat:
+        running.repeat(0)
+
+    async def train_until_stopped() -> pb.UpdateHeader:
+        while not running.work.stopping:  # noqa: ASYNC110 - as a training loop asks
+            await asyncio.sleep(0)
+        return pb.UpdateHeader()
+
+    guard = EligibilityGuard(lambda: WHY, partial=True, every=0.001)
+    assert isinstance(await guard.watch(running, train_until_stopped()), sent)

@@ -46,10 +46,10 @@ class EligibilityGuard:
             if reason is None:
                 return performing.result()
             running.work.stop()
-            keeps = self._partial and running.task.phase == pb.TRAIN and running.task.accepts_partial
-            what = "what is done is sent" if keeps else "the task is declined"
+            sends_partial = self._partial and running.may_send_partial
+            what = "what is done is sent" if sends_partial else "the task is declined"
             log.warning("round %d: this silo is not eligible any more: %s; %s", running.task.round, reason, what)
-            reply = await performing if keeps else None
+            reply = await performing if sends_partial else None
             return reply if isinstance(reply, pb.UpdateHeader) else running.declined(pb.DECLINE_NOT_ELIGIBLE)
         finally:
             performing.cancel()
