@@ -222,7 +222,11 @@ class AlgorithmSilo:
         return Fit(change, steps[:, np.newaxis], gradients[:, np.newaxis], untrained=untrained)
 
     def _find_untrained(self, trained: TrainedBatch, change: Floats) -> NDArray[np.bool_] | bool:
-        """Returns `Fit.untrained`. No change alone is not enough: at the optimum a trained tensor has none either."""
+        """Returns a mask of the weights that are frozen in each client. SCAFFOLD sets their control variate to zero.
+
+        A frozen tensor has not changed, and its gradients were not corrected. The first alone is not enough: at the
+        optimum, a trained tensor does not change either.
+        """
         slices = self.tensors
         uncorrected = []
         for index, names in trained.uncorrected.items():

@@ -78,6 +78,7 @@ class Columns:
         self._silos: set[str] = set()
 
     def _as_sent(self, names: Sequence[str]) -> Sequence[str]:
+        """Under masks or noise, (weight, age) becomes its alphabetical ranks (1, 0). Ranks pass through unchanged."""
         return ranks(names) if self._key == RANKS else names
 
     def take(self, silo: str, names: Sequence[str]) -> bool:

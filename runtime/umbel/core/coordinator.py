@@ -55,6 +55,7 @@ class Receipts:
 
     def claim(self, silo: str, receipt: int) -> None:
         """Records the receipt that a silo names for its last update, whose commit may still be under way."""
+        # An uncommitted receipt must not replace the known one: the silo still has to hear which state counts.
         if receipt and (receipt in self._rounds or silo not in self._owned):
             self._owned[silo] = receipt
         if len(self._owned) > 2 * MAX_RECEIPTS:

@@ -64,8 +64,9 @@ class Recorder:
 
     @property
     def best_round(self) -> int | None:
-        """The next round's tasks are sent before a round is released, so this includes the unreleased one.
+        """The round of the best model so far. Silos keep their private parameters and personal models of that round.
 
+        The next round's tasks are sent before a round is released, so this includes the unreleased one.
         During an evaluation that may choose the first best model it is 0, which tells silos that the job keeps one.
         """
         best = (self.unreleased.best if self.unreleased else None) or self.best

@@ -146,7 +146,10 @@ class RoundRecord:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> RoundRecord:
-        """Restore the record of a committed round from a checkpoint."""
+        """Restores the record of a round that was committed, but not released.
+
+        The fields that are left out here are filled afterwards, by the round's evaluation and its release.
+        """
         rejected = dict(data["rejected"])
         answered = (data["full"], data["partial"], data["declined"], rejected)
         counts = RoundOutcomes(data["invited"], *answered, data["timedOut"], data["lost"], absent=data.get("absent", 0))

@@ -30,12 +30,14 @@ class CollectedAnswers:
             return
         self.missing.remove(silo)
         if isinstance(answer, Refusal):
+            # The copy lacks the refusal's text, which is only for the silo's own log.
             self._refusals[silo] = Refusal(answer.reason, answer.detail)
             return
         self._forms[silo] = answer.form
         if self._sum is None:
             self._sum = Answer(answer.form, answer.words.copy())
         elif answer.form == self._sum.form:
+            # Words are added modulo 2^64 and without carries; see `fixed_point`. `total` reports any other form.
             np.add(self._sum.words, answer.words, out=self._sum.words)
 
     @property
