@@ -110,7 +110,7 @@ class Fold:
     """The action to add the update that has just arrived to the sum.
 
     ``examples``: what the silo had declared when the attempt began. ``rescale``: the factor for the trained components;
-    it is 1.0 except for partial updates.
+    it is 1.0 except for partial and stale updates; see `umbel.rounds.attempt.scale_of_update`.
     """
 
     silo: str

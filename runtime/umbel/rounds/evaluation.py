@@ -64,6 +64,7 @@ class EvaluationAttempt:
         self.declined |= self.counted - silos
         self.counted &= silos
         self.anonymous_counts = {name: count for name, count in reporters.items() if count < len(silos)}
+        # Without an entry, `reporters` would name all silos, and each would count as having met stopWhen's target.
         self._reporters = {name: set() for name in self.anonymous_counts}
 
     def reporters(self, metric: str) -> set[str]:

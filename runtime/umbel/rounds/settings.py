@@ -66,6 +66,7 @@ class RoundSettings:
     @property
     def has_budget_for_all_evaluations(self) -> bool:
         """Whether the privacy budget, if there is one, still has room for as many evaluations as the job plans."""
+        # ``noise.evaluations`` is the number that the job asks for. The plan adds a reserve for repeats.
         return self.noise is None or self._saved.evaluations + self.noise.evaluations <= self.noise.plan.evaluations
 
     def is_candidate(self, version: int) -> bool:

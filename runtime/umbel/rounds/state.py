@@ -97,6 +97,7 @@ class State:
 
     def awaits_starters(self) -> bool:
         """Whether a member is known to be on its way to its first session with this process."""
+        # The operator's list holds only until the job has begun, so that a silo that approves late delays nobody.
         has_begun = self.attempt or self.evaluation or self.saved.committed > self.saved.inherited
         if self.now >= self.starting_until or (has_begun and self.starting.first_round_only):
             return False

@@ -31,12 +31,15 @@ class Presence:
         self._rest_ends: list[tuple[float, int]] = []  # a heap of (time, client)
 
     def count(self, size: int) -> int:
-        """Returns about how many of ``size`` clients can be selected now."""
+        """Returns about how many of ``size`` clients can be selected now, after ending the rests that are over."""
         self._end_due_rests()
         return max(0, int(size * self._share()) - len(self._resting))
 
     def is_available(self, client: int) -> bool:
-        """Whether a client can be selected now. The answer changes only with the hour, or when it is selected."""
+        """Whether a client can be selected now. Its eligibility changes only with the hour.
+
+        Call `count` first if time has passed, since only that ends the rests that are over.
+        """
         if client in self._resting:
             return False
         hour = int(self.clock() // HOUR)
