@@ -23,12 +23,12 @@ class Link:
     _sending: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def send(self, message: pb.ClientMessage) -> None:
-        """Raises TransportError."""
+        """Sends a message once the earlier ones are sent. Raises TransportError."""
         async with self._sending:
             await self.session.send(message)
 
     async def send_heartbeats(self, seconds: float) -> None:
-        """A lost connection is not reported here, but by the loop that reads messages."""
+        """Sends a heartbeat every ``seconds``. A lost connection is reported by the loop that reads messages."""
         with contextlib.suppress(TransportError):
             while True:
                 await asyncio.sleep(seconds)
@@ -40,6 +40,7 @@ class CurrentLink:
 
     def __init__(self) -> None:
         self._link: Link | None = None
+        # There are two events, because a task cannot wait for an event to be cleared.
         self._up = asyncio.Event()
         self._down = asyncio.Event()
         self._down.set()
@@ -64,6 +65,7 @@ class CurrentLink:
 
     async def get(self) -> Link:
         """Returns the current link, as soon as there is one."""
+        # The link may be lost again before this task wakes up.
         while (link := self._link) is None:
             await self._up.wait()
         return link

@@ -1,4 +1,10 @@
-"""Connects a silo's tasks and its session to `umbel.secure_aggregation`, and gives that its files and its clock."""
+"""Masks the results of a silo's tasks, and gives `umbel.secure_aggregation` its session, its files and its clock.
+
+The steps of a secure sum arrive on the session, independently of the task. `take` answers each of them, and a task
+waits in `until` for the step that it needs: the start of the sum before it trains, and the masks before it sends.
+
+An `OpenSum` whose ``sum`` is None means that this silo has dropped out of it.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +94,7 @@ class MaskedTasks:
         return self._silo
 
     def outdated(self, welcome: pb.Welcome) -> str:
+        """Returns why this silo refuses the server's encoding or scaling of updates; empty if it does not."""
         if CARRIES not in welcome.features and not self._old_encoding:
             return f"the server: {OLD_ENCODING}"
         if not self._terms.program and not self._scaling.agrees(welcome.features):
@@ -95,11 +102,14 @@ class MaskedTasks:
         return ""
 
     def declares(self, examples: int) -> None:
+        """Remembers a declared number of examples. An open attempt may still use an earlier one as the weight."""
         if examples not in self.declared:
             self.declared.append(examples)
 
     def join(self, job_uid: str) -> None:
-        path = self._state / "sums.jsonl"  # for every job's uid, since that is the server's word
+        """Opens the journal of unmasked sums. Raises CodeFault."""
+        # One journal serves all uids, or a server could get an empty one by naming another uid.
+        path = self._state / "sums.jsonl"
         try:
             _take_over(path)
             journal = UnmaskingJournal(_whole_lines(path), partial(_append, path))
@@ -111,21 +121,23 @@ class MaskedTasks:
         )
 
     def _identity(self) -> Identity:
-        """The files are read for each sum, because the agent renews them."""
-        own = self._credentials
+        """Loads the key, the certificates and the terms. They are read for each sum, because the agent renews them."""
+        credentials = self._credentials
         try:
-            pems = [path.read_bytes() for path in (own.key, own.certificate, own.authorities)]
+            pems = [path.read_bytes() for path in (credentials.key, credentials.certificate, credentials.authorities)]
             return Identity.of(privacy_file.read(self._file), pems[0], pems[1], pems[2], time.time())
         except (OSError, UmbelError) as error:
             raise Objection(str(error)) from None
 
     def _object(self, why: str) -> None:
+        """Reports an objection in the silo's log and notices."""
         log.error("secure aggregation: %s", why)
         self._notices.tell(notices.ROUND, f"secure aggregation: {why}")
 
     async def take(self, link: Link, step: pb.SumStep) -> None:
-        """Raises TransportError."""
+        """Answers one step of a secure sum. Raises TransportError."""
         replies = self.silo.answer(step)
+        # This wakes every task in `until`. Those that have to wait on get the new event.
         self._changed.set()
         self._changed = asyncio.Event()
         for reply in replies:
@@ -133,24 +145,28 @@ class MaskedTasks:
 
     async def until(self, kind: int, token: Token, ready: Callable[[OpenSum], bool]) -> OpenSum:
         """Returns a sum once it is ready, or this silo is out of it."""
-        while (held := self.silo.find(kind, token)) is None or not (held.sum is None or ready(held)):
+        while (open_sum := self.silo.find(kind, token)) is None or not (open_sum.sum is None or ready(open_sum)):
             await self._changed.wait()
-        return held
+        return open_sum
 
     async def prepare(self, running: RunningTask) -> None:
         """Fixes how much a training has to do. Declines it if this silo is out of its sum."""
         if running.task.phase != pb.TRAIN:
             return
-        held = await self.until(UPDATES, token_of(running.task), lambda _: True)
-        if held.sum is None:
+        open_sum = await self.until(UPDATES, token_of(running.task), lambda _: True)
+        if open_sum.sum is None:
             running.reply = running.declined(pb.DECLINE_ERROR)
         elif self._terms.secure_aggregation == "Everyone":
+            # Everyone allows no partial updates, whatever the task says. So a wrap-up is taken back too.
             running.task.accepts_partial = False
             running.work.stopping = False
-        elif steps := self.silo.find_required_steps(held):
+        elif steps := self.silo.find_required_steps(open_sum):
+            # This round was unmasked before, and a second sum with other steps would reveal the difference.
+            # ``steps`` is [done, planned], and 0 asks for a full training.
             running.repeat(steps[0] if steps[0] != steps[1] else 0)
 
     async def received(self, transfer: Transfer, model: memoryview) -> None:
+        """Hashes the downloaded model. A result is masked only if all silos have signed this digest."""
         transfer.sha256 = (await asyncio.to_thread(hashlib.sha256, model)).digest()
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
@@ -169,12 +185,13 @@ class MaskedTasks:
         return running.declined(pb.DECLINE_ERROR)
 
     async def _masked(self, running: RunningTask, header: pb.UpdateHeader, transfer: Transfer) -> pb.UpdateHeader:
-        held = await self.until(
-            UPDATES, token_of(running.task), lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks
+        """Waits for the masks, sets ``running.masked``, and returns the header of the masked update."""
+        open_sum = await self.until(
+            UPDATES, token_of(running.task), lambda pending: pending.sum is not None and pending.sum.has_masks
         )
         masked, blocks = training.mask_update(
             self.silo,
-            held,
+            open_sum,
             running.task,
             header,
             job=transfer.job,
@@ -192,31 +209,39 @@ class MaskedTasks:
     async def answer(self, link: Link, question: pb.Question, subject: bytes, plain: Answer) -> Answer | None:
         """Returns the masked answer, the same one for each try; None if this silo is out of the sum."""
         token = (question.epoch, question.number, question.attempt)
-        held = await self.until(ANSWERS, token, lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks)
-        if held.sum is not None and (self._answer is None or self._answer[0] != held.id):
+        open_sum = await self.until(ANSWERS, token, lambda pending: pending.sum is not None and pending.sum.has_masks)
+        if open_sum.sum is not None and (self._answer is None or self._answer[0] != open_sum.id):
             try:
-                self._answer = held.id, answers.mask_answer(self.silo, held, subject, plain)
+                self._answer = open_sum.id, answers.mask_answer(self.silo, open_sum, subject, plain)
             except Objection as objection:
                 self._object(str(objection))
-                held.leave()
-                await link.send(pb.ClientMessage(sum=pb.SumStep(id=held.id, out=True)))
-        return self._answer[1] if held.sum is not None and self._answer is not None else None
+                open_sum.leave()
+                await link.send(pb.ClientMessage(sum=pb.SumStep(id=open_sum.id, out=True)))
+        return self._answer[1] if open_sum.sum is not None and self._answer is not None else None
 
     def cancel(self, message: pb.Cancel) -> None:
-        held = self.silo.sums.get(UPDATES)
-        if held and message.phase == pb.TRAIN and token_of(held.context)[1:] == (message.round, message.attempt):
-            held.leave()
+        """Drops out of the sum of a canceled training, and so discards that sum's secrets."""
+        open_sum = self.silo.sums.get(UPDATES)
+        # Cancel has no epoch, so only the round and the attempt are compared.
+        if (
+            open_sum
+            and message.phase == pb.TRAIN
+            and token_of(open_sum.context)[1:] == (message.round, message.attempt)
+        ):
+            open_sum.leave()
 
     async def settled(self, running: RunningTask) -> None:
         """Returns when the server needs nothing more for the sums that have this task's result."""
         kinds = (UPDATES, pb.SumContext.TRAINING_METRICS) if running.masked else (pb.SumContext.EVALUATION_METRICS,)
-        summed = pb.UpdateHeader if self._terms.by_silo else pb.UpdateHeader | pb.Evaluation
-        for kind in kinds if isinstance(running.reply, summed) else ():
-            if not (await self.until(kind, token_of(running.task), lambda open_sum: open_sum.revealed)).revealed:
+        # Evaluations by silo are sent without masks, so they have no sum to wait for. Neither has a decline.
+        masked_types = pb.UpdateHeader if self._terms.by_silo else pb.UpdateHeader | pb.Evaluation
+        for kind in kinds if isinstance(running.reply, masked_types) else ():
+            if not (await self.until(kind, token_of(running.task), lambda pending: pending.revealed)).revealed:
                 return
 
 
 def as_frames(blocks: Callable[[], Iterator[Words]]) -> Iterator[memoryview]:
+    """Yields masked blocks as bytes. An objection ends the upload without a retry."""
     try:
         for block in blocks():
             yield block.data.cast("B")
@@ -225,29 +250,32 @@ def as_frames(blocks: Callable[[], Iterator[Words]]) -> Iterator[memoryview]:
 
 
 def _take_over(path: Path) -> None:
-    """A job that continues another one may begin with a model that was summed there."""
+    """Copies the journal of the job that this one continues, where the first model may have been summed already."""
     earlier = EarlierJob.from_environment()
     if earlier is not None and not path.exists() and (earlier.state / path.name).exists():
         files.replace(path, (earlier.state / path.name).read_bytes(), durable=True)
 
 
 def _whole_lines(path: Path) -> list[str]:
-    """Nothing was revealed after a line that was not written to its end, so that one is removed."""
+    """Returns the journal's lines. An unfinished one is cut off, since shares are revealed only after a whole line."""
     with contextlib.suppress(FileNotFoundError):
-        whole = path.read_bytes().rpartition(b"\n")
-        if whole[2]:
-            os.truncate(path, len(whole[0]) + len(whole[1]))
-        return whole[0].decode().splitlines()
+        # The parts are the complete lines, the last newline, and an unfinished line.
+        parts = path.read_bytes().rpartition(b"\n")
+        if parts[2]:
+            os.truncate(path, len(parts[0]) + len(parts[1]))
+        return parts[0].decode().splitlines()
     return []
 
 
 def _append(path: Path, line: str) -> None:
+    """Appends a line to the journal, and waits until it is on the disk. Raises OSError."""
     with path.open("ab", buffering=0) as file:
-        before = file.tell()
+        old_size = file.tell()
         data = f"{line}\n".encode()
         if file.write(data) != len(data):
-            file.truncate(before)
+            file.truncate(old_size)
             raise OSError(0, "the disk is full")
         os.fsync(file.fileno())
-    if not before:
+    # A new file survives a crash only if its folder is synced too.
+    if not old_size:
         files.sync(path.parent)

@@ -104,6 +104,7 @@ class RunningTask:
         is_partial = isinstance(update, pb.UpdateHeader) and (
             update.steps_done < update.steps_planned if update.steps_planned else update.cut_short
         )
+        # A partial update is reused unless the new task allows more time than this work had.
         allowed = work.due_at - work.asked_at if is_partial else None
         return EarlierWork(self.task, failed=work.call is None or work.has_failed, cut_short_after=allowed)
 

@@ -248,11 +248,13 @@ class ScriptClient(Client):
         if task.kind == "finish" and self._waits_before_loop:  # see `_choose_checkpoint`
             self.close()
         resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state)
+        # A loop gets its checkpoint with a task, but a trainer needs it when its process starts.
         if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()
         if resumes and saved is None:
             saved = self._choose_checkpoint(task, ctx)
         process = self._ensure_process(ctx, saved)
+        # A loop that resumes at the top only to evaluate has not run its body. Further evaluations do not change that.
         if saved or task.kind != "evaluate":
             is_at_top = bool(saved and saved.at_top and not process.started.has_trainer)
             self._waits_before_loop = is_at_top and task.kind == "evaluate"

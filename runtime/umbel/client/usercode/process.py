@@ -88,7 +88,7 @@ class Process:
         self._setup = setup  # that of the current process
         self._start = start
         self._known: list[Message] = []  # requests that a new process gets first
-        self._turn = asyncio.Lock()
+        self._turn = asyncio.Lock()  # held from a request until its answer
         self._child: Child | None = None
         self._deaths = 0
         self._closed = False
@@ -98,6 +98,7 @@ class Process:
 
         The answer is a JSON value, or bytes. With ``keep``, every later process gets the request too, without a body.
         """
+        # An exchange that was canceled halfway would leave its answer in the socket for the next request.
         return await shielded(self._ask(request, body, keep))
 
     async def idle(self) -> None:
@@ -106,11 +107,11 @@ class Process:
             pass
 
     def stop(self, call: int) -> None:
-        """The call has to return soon, with what it has."""
+        """Asks the call with this number to return soon, with its partial result."""
         self.control.stop(call)
 
     def drop(self, call: int) -> None:
-        """The call has to return soon, and its result is not wanted."""
+        """Asks the call with this number to return soon, because its result is not wanted."""
         self.control.drop(call)
 
     def finished_one(self) -> None:
@@ -132,14 +133,16 @@ class Process:
         async with self._turn:
             if request["ask"] == "renew":
                 return await self._renew(request["trial"])
+            # A process that was killed between two requests is replaced without counting as a death.
             if self._child is not None and self._child.killed:
                 await self._child.end(END_SECONDS)
                 self._child = None
             if self._child is None:
                 self._child = await Child.start(lambda connection: self._start(self._setup, connection, self.shared))
                 self._child.send(self._setup.to_message())
-                for known in self._known:
-                    await self._exchange(self._child, known)
+                # Replaying these prepares the new process as the old one was.
+                for preparation in self._known:
+                    await self._exchange(self._child, preparation)
             answer = await self._exchange(self._child, request, body)
             if keep:
                 self._known.append(request)
@@ -155,6 +158,7 @@ class Process:
         self._setup = self.setup.for_trial() if trial else self.setup
 
     async def _exchange(self, child: Child, request: Message, body: bytes = b"") -> Any:
+        """Sends one request and returns its answer. Raises CodeFault or Died."""
         if self._closed:
             raise Died("was ended with the client")
         child.send(request, body)
@@ -169,19 +173,20 @@ class Process:
     async def _count_death(self, child: Child) -> Died | CodeFault:
         """Returns the error that says how the process ended: CodeFault if too many have died in a row."""
         on_purpose = child.killed
-        how = await child.end(END_SECONDS)
+        ending = await child.end(END_SECONDS)
         if on_purpose:
-            how = "was ended together with the other ranks" if self._setup.place else "was ended by the client"
+            ending = "was ended together with the other ranks" if self._setup.place else "was ended by the client"
         if self._closed:
             return Died("was ended with the client")
-        why = None if on_purpose else Failure(MEMORY if how == KILLED else CODE)
-        if why == Failure(MEMORY) and self._setup.place:
-            text = f"the process of rank {self._setup.place[0]} {how}"
+        # A SIGKILL that the client has not sent is taken to come from the kernel's OOM killer.
+        failure = None if on_purpose else Failure(MEMORY if ending == KILLED else CODE)
+        if failure == Failure(MEMORY) and self._setup.place:
+            text = f"the process of rank {self._setup.place[0]} {ending}"
             notices.Notices(Path(self._setup.state)).tell(notices.MEMORY, text)
         self._child = None
         self._deaths += 1
-        log.error("the process of the client's code %s", how)
+        log.error("the process of the client's code %s", ending)
         if self._deaths >= MAX_DEATHS:
-            text = f"the process of the client's code died {self._deaths} times in a row; the last one {how}"
-            return CodeFault(text, why)
-        return Died(how, why)
+            text = f"the process of the client's code died {self._deaths} times in a row; the last one {ending}"
+            return CodeFault(text, failure)
+        return Died(ending, failure)
