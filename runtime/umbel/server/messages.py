@@ -145,6 +145,9 @@ def algorithm(name: str, of: Algorithm) -> pb.Algorithm:
 def task(
     action: do.SendTask, job: FederatedJob, epoch: int, strategy: Strategy, model_digest: str, model_codec: str = ""
 ) -> pb.ServerMessage:
+    # Under Everyone a silo sends only full updates, also if the strategy would take partial ones. It corrects a task
+    # that says otherwise, and its kept work would then not match the next attempt's task.
+    accepts_partial = job.spec.rounds.partial_updates != "Refuse" and job.spec.privacy.secure_aggregation != "Everyone"
     return pb.ServerMessage(
         task=pb.Task(
             phase=pb.EVALUATE if action.evaluation else pb.TRAIN,
@@ -158,7 +161,7 @@ def task(
             strategy=job.spec.strategy.name,
             strategy_parameters=strategy.parameters,
             training_loss=TRAINING_LOSS in strategy.scalars,
-            accepts_partial=job.spec.rounds.partial_updates != "Refuse",
+            accepts_partial=accepts_partial,
             model_codec=model_codec,
         )
     )

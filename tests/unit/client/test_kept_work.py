@@ -8,10 +8,14 @@ import threading
 
 import numpy as np
 import pytest
+from unit.rounds.play import Play, job, last
 
 from umbel import Update
+from umbel.algorithms import FedNova
 from umbel.client import lateness
 from umbel.client.reuse import DECIDING_FIELDS, EarlierWork, can_reuse
+from umbel.rounds import actions as do
+from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import Adding, FakeServer
@@ -248,3 +252,13 @@ async def test_a_slow_evaluation_is_not_ended_and_its_time_is_logged(server, tmp
     assert "round 1: the evaluation needed at least" in caplog.text
     assert "did not return" not in caplog.text
     assert lateness.read_lateness(tmp_path)["evaluation"].needed_seconds is not None
+
+
+def test_work_is_kept_under_everyone_with_a_strategy_that_takes_partial_updates():
+    masked = job(strategy={"name": "FedNova"}, privacy={"secureAggregation": "Everyone"}, rounds={"quorum": 4})
+    assert masked.spec.rounds.partial_updates == "AsIs"
+    action = last(Play(masked).join("s0", "s1", "s2", "s3"), do.SendTask)
+    strategy = FedNova(masked.spec.strategy.parameters)
+    first, after_restart = (messages.task(action, masked, epoch, strategy, "digest").task for epoch in (1, 2))
+    first.accepts_partial = False  # as the silo makes sure before it trains
+    assert can_reuse(EarlierWork(first), after_restart)
