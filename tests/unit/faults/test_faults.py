@@ -90,7 +90,7 @@ def forget_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def count_everybody_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(attempt.Attempt, "verdict_on", lambda self, silo: None)
+    monkeypatch.setattr(attempt.Attempt, "check_upload", lambda self, silo: None)
 
 
 def take_any_number_for_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,7 @@ from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, def
 
 from umbel.frameworks.torch.dp_sgd import gradients, probe, training
 from umbel.privacy import randomness
-from umbel.privacy.rdp_accountant import ORDERS, Allowance, _conversion
+from umbel.privacy.rdp_accountant import ORDERS, Allowance, _conversion_term
 
 from .scripts import DATA, TOKENS, Silo, mean, network, script, sgd
 
@@ -298,7 +298,7 @@ def test_a_cut_round_has_the_noise_of_the_whole():
 
 def test_the_noise_of_the_golden_value():
     """Google's accountant and that of Opacus give ε = 3.8471 for 5,000 steps at a rate of 0.01 with z = 1.1."""
-    limits = [Allowance(order, 3.8471 - _conversion(order, 1e-5)) for order in ORDERS if 5.5 < order < 6.5]
+    limits = [Allowance(order, 3.8471 - _conversion_term(order, 1e-5)) for order in ORDERS if 5.5 < order < 6.5]
     assert min(training.min_noise_multiplier(0.01, 5000, limit) for limit in limits) == pytest.approx(1.1, abs=3e-4)
 
 
