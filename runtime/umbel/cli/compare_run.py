@@ -19,6 +19,7 @@ from umbel.report.comparison import caveats, failures, local_note, site_table, t
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
+from umbel.runner.reporting import all_warnings
 from umbel.runner.simulated.compare_jobs import JobSource, read_baselines, read_jobs, read_target
 from umbel.runner.simulated.comparing import PAGE, ComparisonRunner
 from umbel.runner.simulated.simulation import STOPPED, SimulationResult
@@ -50,7 +51,10 @@ def run_comparison(
     told: set[str] = set()  # faults in the clients' code that were reported already
 
     def simulate(run: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:
-        ended = simulate_visibly(run, plan, title, quiet, machines, told)
+        ended = simulate_visibly(run, plan, title, quiet, machines, told, show_warnings=False)
+        if ended.outcome != "Complete":  # the warnings of complete runs follow the table
+            for warning in all_warnings(run):
+                click.echo(f"{title}: {warning}", err=True)
         if not quiet and ended.outcome != STOPPED:
             metrics = "" if plan.baseline == "local" else f": {measured(ended.rounds, ended.recent)}"
             click.echo(f"{title}: {ended.outcome}{metrics}")

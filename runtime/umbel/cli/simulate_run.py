@@ -108,8 +108,10 @@ def simulate_visibly(
     quiet: bool,
     machines: Machines = ALONE,
     told: set[str] | None = None,
+    *,
+    show_warnings: bool = True,
 ) -> SimulationResult:
-    """Run a simulation, and show its progress under this title unless ``quiet``. ``told``: see `simulate`."""
+    """Run a simulation, and show its progress under this title unless ``quiet``. For the rest, see `simulate`."""
     with run.held():
         if not quiet:
             click.echo(f"{title}: {_extent(plan)}, in {short(run.path)}")
@@ -120,7 +122,7 @@ def simulate_visibly(
                 click.echo(f"output  {short(run.silo_state(plan.names[0]) / LOG)}")
         presenter = _presenter(title, quiet)
         try:
-            return simulate(run, plan, presenter, machines, told)
+            return simulate(run, plan, presenter, machines, told, show_warnings=show_warnings)
         finally:
             presenter.close()
 

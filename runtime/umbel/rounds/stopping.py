@@ -6,6 +6,7 @@ has *risen*, which is only a warning. Above 0.4 + 10 × 0.4 = 4.4 it is *far*, a
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -138,6 +139,12 @@ class EarlyStopping:
         self.stale = 0 if improved else self.stale + 1
         self.low = min(self.low, value)
         self.high = max(self.high, value)
+
+    @property
+    def lowest_loss(self) -> float:
+        """The lowest loss over any set of silos that is remembered."""
+        losses = [self.best, *(best for _, best, *_ in self.others.values())]
+        return min((loss for loss in losses if loss is not None), default=math.inf)
 
     @property
     def diverged(self) -> bool:

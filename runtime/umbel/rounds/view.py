@@ -93,7 +93,9 @@ def _collect_warnings(state: State) -> dict[str, str]:
     saved = state.saved
     settings = state.settings
     ended = bool(saved.outcome)
-    warnings = warnings_of(state.job, saved.partial_work, saved.stopping, timeout=settings.timeout, ended=ended)
+    warnings = warnings_of(
+        state.job, saved.partial_work, saved.stopping, timeout=settings.timeout, ended=ended, initial=saved.initial
+    )
     warnings |= attendance_warnings(saved.attendance, settings.timeout, settings.evaluation_timeout, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)

@@ -8,8 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
+from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.stopping import EarlyStopping
 
 # The kinds of warnings, which are also the reasons of the job's condition.
@@ -59,7 +61,13 @@ class UpdateCounts:
 
 
 def warnings_of(
-    job: FederatedJob, work: UpdateCounts, losses: EarlyStopping, *, timeout: float, ended: bool
+    job: FederatedJob,
+    work: UpdateCounts,
+    losses: EarlyStopping,
+    *,
+    timeout: float,
+    ended: bool,
+    initial: InitialEvaluation | None = None,
 ) -> dict[str, str]:
     """Returns the warnings about updates and the loss, by their kinds. ``timeout``: the round's, as edited."""
     rounds = job.spec.rounds
@@ -80,6 +88,11 @@ def warnings_of(
         remedy = "set spec.model.keep: {metric: loss} to keep the best model"
         if job.spec.model.keep:
             remedy = "spec.model.keep has kept the best model"
+        if initial is not None and initial.metric == LOSS and initial.value <= losses.lowest_loss:
+            remedy = (
+                f"no round has beaten the initial model's {initial.value:.4g}, and spec.model.keep chooses only among "
+                "trained models"
+            )
         warnings[LOSS_ROSE] = f"{losses.rise}; {remedy}. {IF_EARLY}"
     return warnings
 

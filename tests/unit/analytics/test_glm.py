@@ -211,3 +211,10 @@ def test_a_cubic_in_the_calendar_year(tmp_path, response, step):
 def test_a_cubic_needs_four_years_with_enough_rows(tmp_path, year, message):
     with pytest.raises(ProgramError, match=message):
         fit(tmp_path, years().assign(year=year), {"year": {}, "y": {}}, formula="y ~ year + I(year^2) + I(year^3)")
+
+
+def test_a_gaussian_fit_does_not_depend_on_the_unit_of_the_response(tmp_path, table):
+    slope = fit(tmp_path, table.assign(share=table.share * 1e-12), formula="share ~ visits")["coefficients"][1]
+    expected = pooled("share ~ visits", table)
+    assert slope["estimate"] * 1e12 == pytest.approx(expected.params["visits"])
+    assert slope["p"] == pytest.approx(expected.pvalues["visits"])

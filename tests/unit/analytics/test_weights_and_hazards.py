@@ -122,6 +122,9 @@ def test_the_test_of_proportional_hazards_equals_lifelines(tmp_path, monkeypatch
     assert "Test of proportional hazards" in text(result)
     moved = expected**0.5 - frames(result)["survival.cox.proportionalHazards"].statistic ** 0.5
     assert moved.between(-0.4, -1e-4).all()
+    for low, high, cell in ((0.05, 0.24, ">0.05"), (0.28, 0.4, ">0.2"), (0.0004, 0.0021, "<0.003"), (0, 0, "<0.001")):
+        result["steps"][0]["cox"]["proportionalHazards"][0].update(p=low, pAtLeast=low, pAtMost=high)
+        assert cell in text(result).partition("Test of proportional hazards")[2].split()
     monkeypatch.setattr(numbers, "share_of_error", lambda persons: 1e-9)
     tests = rounded(tmp_path, table, columns, {"survival": step})["steps"][0]["cox"]["proportionalHazards"]
     assert [test["statistic"] for test in tests] == pytest.approx(expected.tolist(), rel=1e-4)

@@ -228,3 +228,21 @@ def test_an_error_is_one_line_before_anything_runs(
     error = capsys.readouterr().err.splitlines()[-1]
     assert error.removeprefix("umbel: ").removeprefix("Error: ").startswith(said)
     assert not (folder / "runs").exists()
+
+
+def test_each_warning_is_printed_once_with_its_run(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    compare(manifest(folder / "job.yaml"), "--sweep", "app.config.step=0.1,-10", out=folder / "out")
+    (warning,) = [line for line in capsys.readouterr().err.splitlines() if "far above the lowest" in line]
+    assert warning.startswith("job step=-10, seed 0: the last loss, 42,")
+
+
+@pytest.mark.parametrize(("step", "is_unbeaten"), [(5, True), (1.9, False)])
+def test_a_risen_loss_says_if_no_round_has_beaten_the_initial_model(
+    step: float, is_unbeaten: bool, folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (folder / "client.py").write_text(CLIENT.replace("2 - reached", "abs(2 - reached)"))
+    fields = "spec:\n  evaluation: {initial: true}\n  model: {keep: {metric: loss}}"
+    compare(manifest(folder / "job.yaml", ("spec:", fields), ("step: 0.1", f"step: {step}")), out=folder / "out")
+    printed = capsys.readouterr().err
+    assert ("no round has beaten the initial model's 2," in printed) == is_unbeaten
+    assert ("has kept the best model" in printed) != is_unbeaten

@@ -89,3 +89,24 @@ def test_the_examples_may_be_numpy_arrays() -> None:
     model = one.initial(context("a"))
     trained = [app.fit({n: v.copy() for n, v in model.items()}, context("a")).parameters for app in (one, other)]
     np.testing.assert_allclose(trained[0]["0.weight"], trained[1]["0.weight"], atol=1e-6)
+
+
+@pytest.mark.parametrize("together", [False, True])
+def test_a_layer_that_the_factory_freezes_by_its_context_is_not_trained(together: bool) -> None:
+    def partly_frozen(ctx: Context) -> Any:
+        module = network()
+        module[ctx.config["frozen"]].requires_grad_(False)
+        return module
+
+    app = umbel.torch.federate_many(partly_frozen, examples)
+    for frozen, trained in ((0, 4), (4, 0)):
+        ctx = Context(silo="a", dataset=Dataset("a"), config={"frozen": frozen})
+        before = app.initial(ctx)
+        after = {name: values.copy() for name, values in before.items()}
+        if together:
+            stacked = {name: values[np.newaxis] for name, values in after.items()}
+            app.fit_many(stacked, Cohort(["a"], ["a"], {"frozen": frozen}, _shares=np.ones(1)))
+        else:
+            app.fit(after, ctx)
+        moved = {name for name in before if (before[name] != after[name]).any()}
+        assert moved == {f"{trained}.weight", f"{trained}.bias"}

@@ -163,3 +163,11 @@ def test_the_example_learns_at_epsilon_2(tmp_path: Path) -> None:
     last = umbel.simulate(example, population=10_000, cohort=100, out=tmp_path / "out", quiet=True).history[-1]
     assert last["epsilon"] == pytest.approx(2)
     assert last["accuracy"] > 0.25, "guessing gives 0.1"
+
+
+@pytest.mark.parametrize(("population", "warnings"), [(125, 1), (1000, 0)])
+def test_a_simulation_warns_of_a_population_without_a_reserve(
+    population: int, warnings: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    umbel.simulate(write_job(tmp_path, 1), population=population, out=tmp_path / "out")
+    assert "".join(capsys.readouterr()).count("devices may not suffice") == warnings

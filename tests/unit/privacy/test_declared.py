@@ -182,3 +182,12 @@ def test_a_client_is_refused(given, reason):
         with pytest.raises(umbel.Unsupported, match=reason):
             call()
         assert silo.terms.noise_multiplier is None
+
+
+@pytest.mark.parametrize("training", [None, DataLoader(DATA, 16)])
+def test_a_test_silo_counts_its_held_out_persons(training):
+    held_out = DataLoader(TensorDataset(torch.zeros(5, 6), torch.tensor([7, 7, 7, 9, 9])), 2)
+    app = umbel.torch.federate_loss(
+        network, sgd, classifying, accuracy, lambda: (training, held_out), persons=lambda rows: rows.tensors[1]
+    )
+    assert app.num_examples(umbel.Context(role="Evaluate")) == 2

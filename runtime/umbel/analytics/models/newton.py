@@ -87,10 +87,12 @@ def maximize_likelihood(
         step = inverse(point.information) @ point.gradient
         length = float(step @ point.gradient)  # squared, in standard errors at a dispersion of 1
         is_only_noise = previous_length <= length < 1e-9  # tiny steps have stopped shrinking
-        if length < CONVERGED or is_only_noise or (quadratic and asked == 2):
+        # A Gaussian model's dispersion has the response's unit, so its length says nothing about convergence.
+        has_converged = asked == 2 if quadratic else length < CONVERGED or is_only_noise
+        if has_converged:
             return point
         # Under separation the likelihood flattens: the step is short in today's errors, but long in the first ones.
-        if length < FLATTENED * (step @ first.information @ step):
+        if not quadratic and length < FLATTENED * (step @ first.information @ step):
             moves = abs(step) * np.sqrt(np.diag(first.information))
             diverging = np.flatnonzero(moves > DRIFT * moves.max()).tolist()
             if all(names[column] in hidden for column in diverging):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.analytics.report.digits import max_distance, write_number
-from umbel.analytics.report.model_tables import coefficient_table, joint_tests, p_of_test, weighting
+from umbel.analytics.report.digits import lower_bound, max_distance, place_of, upper_bound, write_number
+from umbel.analytics.report.model_tables import coefficient_table, joint_tests, weighting
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
 from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, p_is
@@ -100,7 +100,7 @@ def _proportional_hazards(wording: Wording, cox: Json) -> Iterator[ReportTable]:
     terms = ModelTerms(cox)
     rows: list[list[Cell]] = []
     for test in cox.get("proportionalHazards", ()):
-        cells: list[Cell] = [HIDDEN] * 2 if test["p"] is None else [wording.statistic(test), p_of_test(wording, test)]
+        cells: list[Cell] = [HIDDEN] * 2 if test["p"] is None else [wording.statistic(test), _bound_p(wording, test)]
         rows.append([terms.label(wording, test["term"]), *cells])
     if rows:
         note = (
@@ -109,9 +109,23 @@ def _proportional_hazards(wording: Wording, cox: Json) -> Iterator[ReportTable]:
             "and can find a change that this one misses."
         )
         if "inference" in wording.result:
-            note += " Each p is the least that the rounding allows, so 0.05 means that the exact one is no smaller."
+            note += " Rounding leaves only a bound of each p."
         head = ["", wording.chi_squared, "p"]
         yield ReportTable.from_cells("Test of proportional hazards", head, rows, [note, *wording.signs(rows)])
+
+
+def _bound_p(wording: Wording, test: Json) -> Cell:
+    """Writes a diagnostic's p as the bound that it is: ">0.05" can stand for 0.2."""
+    if "pAtLeast" not in test:
+        return wording.p(test["p"])
+    low, high = test["pAtLeast"], test["pAtMost"]
+    if high < 0.001:
+        return RoundedCell("<0.001", 0)
+    if low < 0.001:  # ">0" would say nothing
+        bound = upper_bound(high, place_of(high))
+        return RoundedCell(f"<{bound}", float(bound) - low, "a p-value")
+    bound = lower_bound(low, place_of(low))
+    return RoundedCell(f">{bound}", high - float(bound), "a p-value")
 
 
 def _median(wording: Wording, step: Json, curve: Json) -> tuple[Cell, str]:

@@ -45,7 +45,8 @@ def federate_many(
     The job's ``config`` may set ``epochs`` (default 1), ``batchSize`` (32) and ``learningRate`` (0.1).
 
     Args:
-        module: A function that makes the module. Its buffers must not change in training.
+        module: A function that makes the module. Its buffers must not change in training. If it takes ``ctx``, that
+            has only ``config``, ``data`` and ``seed``.
         examples: ``examples(dataset)`` gets the name of a dataset, and returns ``(inputs, labels)`` for training and
             ``(inputs, labels)`` for evaluation.
         loss: ``loss(scores, labels)`` returns one number for each example. The default is the cross-entropy.
@@ -97,12 +98,13 @@ class TorchMany(Client):
         self._examples = examples
         self._loss = loss
         self._module: torch.nn.Module | None = None
+        self._module_settings: tuple[Any, ...] = ()
 
     # ---- one client
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         seed_globals(ctx.seed, 0, "")
-        module = build(self._factory, ctx)
+        module = self._build_module(ctx)
         names = [name for name, _ in module.named_buffers()]
         if names:
             remedy = "use umbel.torch.federate, which trains one client after the other"
@@ -123,11 +125,11 @@ class TorchMany(Client):
         return Update(parameters)
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
-        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[HELD_OUT]])
+        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[HELD_OUT]], ctx)
         return Evaluation(int(results.num_examples[0]), {name: values[0] for name, values in results.metrics.items()})
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
-        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[TRAINING]])
+        results = self._measure(_as_cohort_of_one(parameters), [self._load_splits(ctx.dataset.name)[TRAINING]], ctx)
         return float(results.metrics["loss"][0])
 
     # ---- many clients
@@ -145,7 +147,7 @@ class TorchMany(Client):
         return Updates(parameters)
 
     def evaluate_many(self, parameters: dict[str, Any], ctx: Cohort) -> Evaluations:
-        return self._measure(parameters, [self._load_splits(name)[HELD_OUT] for name in ctx.datasets])
+        return self._measure(parameters, [self._load_splits(name)[HELD_OUT] for name in ctx.datasets], ctx)
 
     # ---- both
 
@@ -165,7 +167,9 @@ class TorchMany(Client):
 
         ``steps`` yields a batch of `_shuffle_into_batches`, and 1 for each client that takes part in the step.
         """
-        compute_gradients = vmap(grad(partial(self._mean_loss, self._shared_module().train())), randomness="different")
+        module = self._shared_module(ctx).train()
+        frozen = {name for name, values in module.named_parameters() if not values.requires_grad}
+        compute_gradients = vmap(grad(partial(self._mean_loss, module)), randomness="different")
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
         learning_rate = float(ctx.config.get("learningRate", 0.1))
         clients = torch.arange(len(data.counts))[:, None]
@@ -175,6 +179,8 @@ class TorchMany(Client):
             with ChannelsLastMode():
                 gradients = compute_gradients(weights, inputs, data.labels[clients, rows], mask)
             for name, values in weights.items():
+                if name in frozen:  # torch.func.grad ignores requires_grad
+                    continue
                 gradient = gradients[name]
                 if terms.active:
                     gradient = gradient + torch.as_tensor(terms.gradient(name, parameters[name]))
@@ -192,10 +198,10 @@ class TorchMany(Client):
         losses = self._loss(functional_call(module, weights, (inputs,)), labels)
         return (losses * mask).sum() / mask.sum().clamp(min=1)
 
-    def _measure(self, parameters: Mapping[str, Any], splits: Sequence[Part]) -> Evaluations:
+    def _measure(self, parameters: Mapping[str, Any], splits: Sequence[Part], ctx: Context | Cohort) -> Evaluations:
         data = StackedExamples.of(splits)
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
-        module = self._shared_module().eval()
+        module = self._shared_module(ctx).eval()
         with torch.no_grad(), ChannelsLastMode():
             inputs = to_channels_last(data.inputs)
             scores = vmap(lambda client_weights, x: functional_call(module, client_weights, (x,)))(weights, inputs)
@@ -207,13 +213,20 @@ class TorchMany(Client):
             metrics["accuracy"] = _masked_means(scores.argmax(dim=-1) == data.labels, mask)
         return Evaluations(data.counts, metrics)
 
-    def _shared_module(self) -> torch.nn.Module:
+    def _shared_module(self, ctx: Context | Cohort) -> torch.nn.Module:
         """Returns the module, which is called with the weights of each client. Making it leaves the state of torch's
         random generator unchanged."""
-        if self._module is None:
+        settings = (ctx.config, ctx.data, ctx.seed)
+        if self._module is None or settings != self._module_settings:
             with torch.random.fork_rng():
-                self._module = self._factory()
+                self._module = self._build_module(ctx)
+            self._module_settings = settings
         return self._module
+
+    def _build_module(self, ctx: Context | Cohort) -> torch.nn.Module:
+        """One module serves a whole cohort, so the factory learns nothing of a client, not even in a real silo."""
+        module: torch.nn.Module = build(self._factory, Context(config=ctx.config, seed=ctx.seed, data=ctx.data))
+        return module
 
 
 def _as_cohort_of_one(parameters: Mapping[str, Any]) -> dict[str, Any]:

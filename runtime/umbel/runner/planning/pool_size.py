@@ -34,11 +34,11 @@ def describe_population(job: FederatedJob, population: int, drop_out: float) -> 
     tasks = _count_tasks_with_reserve(job, terms, population, drop_out)
     lowest_bound = max(1, math.ceil(tasks / population))
     if terms.bound is not None:
-        needed = f"with a reserve for dropouts and repeats, the job needs {math.ceil(tasks / terms.bound):,}"
-        if terms.bound < lowest_bound:
-            yield f"  warning: {population:,} devices may not suffice: {needed}, or maxParticipations: {lowest_bound}"
+        shortage = describe_shortage(job, population, drop_out)
+        if shortage:
+            yield f"  warning: {shortage}"
             return
-        yield f"  {population:,} devices suffice: {needed}"
+        yield f"  {population:,} devices suffice: {_describe_need(tasks, terms.bound)}"
     if not terms.rounds:
         return
     best = min(terms, terms.with_bound(None), terms.with_bound(lowest_bound), key=_noise_multiplier)
@@ -47,6 +47,22 @@ def describe_population(job: FederatedJob, population: int, drop_out: float) -> 
     else:
         setting = f"maxParticipations: {best.bound}" if best.bound else "leaving out maxParticipations"
         yield f"  {setting} would lower the noise multiplier to {_noise_multiplier(best):.4g}"
+
+
+def describe_shortage(job: FederatedJob, population: int, drop_out: float) -> str:
+    """Returns a warning if dropouts and repeats could use up the devices' participations; otherwise an empty text."""
+    terms = noise_of(job) if job.spec.pool else None
+    if terms is None or terms.bound is None:
+        return ""
+    tasks = _count_tasks_with_reserve(job, terms, population, drop_out)
+    if tasks <= population * terms.bound:
+        return ""
+    remedy = f"{_describe_need(tasks, terms.bound)}, or maxParticipations: {math.ceil(tasks / population)}"
+    return f"{population:,} devices may not suffice: {remedy}. Otherwise late rounds or evaluations can lack devices"
+
+
+def _describe_need(tasks: int, bound: int) -> str:
+    return f"with a reserve for dropouts and repeats, the job needs {math.ceil(tasks / bound):,}"
 
 
 def _count_tasks_with_reserve(job: FederatedJob, terms: NoiseTerms, population: int, drop_out: float) -> int:

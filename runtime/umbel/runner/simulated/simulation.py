@@ -32,6 +32,7 @@ from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.model_records import write_model_records
+from umbel.runner.planning.pool_size import describe_shortage
 from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
 from umbel.runner.simulated.origin import start_simulation_origin
@@ -129,6 +130,8 @@ def simulate(
     presenter: Presenter,
     machines: Machines = ALONE,
     told: set[str] | None = None,
+    *,
+    show_warnings: bool = True,
 ) -> SimulationResult:
     """Runs a simulation until the job has ended, or until Ctrl-C. If the directory has a checkpoint, it continues
     there.
@@ -139,8 +142,9 @@ def simulate(
     Args:
         machines: Where the clients train.
         told: The faults that earlier simulations of the same command have shown. This one's are added.
+        show_warnings: False if the caller shows the warnings about the training and the silos afterwards.
     """
-    faults = _Faults(presenter, told)
+    faults = _Faults(presenter, told, show_warnings)
     if not plan.silos and plan.job.spec.settings().own:
         presenter.note("the clients are numbered, so spec.silos[].config is not used")
     if plan.trace and plan.trace.ignored:
@@ -151,6 +155,9 @@ def simulate(
     if not is_resumed and not plan.baseline:
         for notice in describe_defaults(plan.job):
             faults.once(notice)
+        shortage = describe_shortage(plan.job, plan.population, plan.device.drop_out)
+        if shortage:
+            faults.once(f"warning: {shortage}")
     if plan.given_data:
         run.facts.mixed = datasets.mixed_in(plan.job, plan.settings.data or {}, plan.given_data)
     for warning in datasets.mix_warnings(run.facts.mixed):
@@ -195,8 +202,9 @@ def _train(
             raise
     if isinstance(simulator, Simulator) and ended.outcome != STOPPED:
         simulator.silos.store_final(run.server_state, ended.outcome)
-        for warning in final_rows.warnings(run):
-            faults.once(warning)
+        if faults.show_warnings:
+            for warning in final_rows.warnings(run):
+                faults.once(warning)
     run.facts.note_ending(ended.outcome, simulator.end.message if simulator.end else "")
     _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason, progress)
     if ended.outcome == "Complete":
@@ -215,7 +223,8 @@ def _conclude(run: RunDirectory, outcome: str, reason: str, progress: _Progress)
 class _Faults:
     """A filter that shows each fault in the client's code only once."""
 
-    def __init__(self, presenter: Presenter, told: set[str] | None) -> None:
+    def __init__(self, presenter: Presenter, told: set[str] | None, show_warnings: bool) -> None:
+        self.show_warnings = show_warnings
         self._presenter = presenter
         self._told = set() if told is None else told
         self._shown = 0
@@ -372,7 +381,8 @@ class _Progress:
         for warning in view.warnings.values():
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)
-                self._presenter.note(warning)
+                if self._faults.show_warnings:
+                    self._presenter.note(warning)
 
 
 @contextlib.contextmanager

@@ -14,6 +14,7 @@ from umbel.frameworks.common.examples import ExamplesOf, Loader
 from umbel.frameworks.torch.adapter import Source, TorchClient
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
+from umbel.frameworks.torch.dp_sgd.evaluation import held_out_units
 from umbel.frameworks.torch.dp_sgd.units import Persons, group_rows_by_unit
 from umbel.sdk.api import Client, Update
 from umbel.sdk.batches import Batches
@@ -107,7 +108,10 @@ class LossClient(TorchClient):
         """With ``persons``, the number of rows stays in the silo: it would tell how many rows one person has."""
         if self._persons is None:
             return super().num_examples(ctx)
-        loader: Any = self._examples.train(self._same_context(ctx))
+        ctx = self._same_context(ctx)
+        if ctx.role == "Evaluate":
+            return sum(1 for _ in held_out_units(self._examples.test(ctx), self._persons))
+        loader: Any = self._examples.train(ctx)
         indices = indices_of(loader)
         return len(group_rows_by_unit(loader.dataset, indices, self._persons))
 
