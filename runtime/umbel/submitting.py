@@ -42,17 +42,19 @@ class SubmittedJob(ABC):
     namespace: str
 
     @abstractmethod
-    def wait(self, *, out: str | Path | None = None, quiet: bool = False) -> Run:
+    def wait(self, *, out: str | Path | None = None, quiet: bool = False, timeout: float | None = None) -> Run:
         """Waits for the job's end, and copies its model, history and report to this machine.
 
         It outlasts a lost connection to the hub. Ctrl-C ends only the waiting.
 
         Args:
-            out: The directory for the results. By default, a new one is made.
+            out: The directory for the results: empty, or this job's own. By default, a new one is made.
             quiet: Whether to leave out the progress.
+            timeout: Seconds to wait for the job's end. Copying may take longer.
 
         Raises:
             UmbelError: The job has failed, or was deleted.
+            TimeoutError: The time is up. The job goes on.
         """
 
     @abstractmethod
@@ -61,7 +63,7 @@ class SubmittedJob(ABC):
 
     @abstractmethod
     def suspend(self) -> None:
-        """Stops the job's server and clients, which keep their state."""
+        """Stops the job's server and clients, which keep their state. Refuses a job that has ended."""
 
     @abstractmethod
     def resume(self) -> None:

@@ -8,6 +8,7 @@ import signal
 import threading
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import yaml
@@ -21,8 +22,10 @@ from umbel_cluster.rest import UMBEL
 import umbel
 from umbel import submitting
 from umbel_operator.cli import following
+from umbel_operator.cli.submit import download, jobs
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.conditions import Condition, merge
+from umbel_operator.kube import ApiError
 
 from .hub import install, manifest
 from .proxy import Cut, Proxy, kubeconfig_for
@@ -59,6 +62,24 @@ def fail(api: Api, name: str) -> None:
     failed = [Condition("Progressing", "False", "Failed"), Condition("Failed", "True", "TooManyFailures", "3 attempts")]
     status = {"conditions": merge((), failed, 1, 1e9), "round": {"number": 1, "total": 4, "progress": "1/4"}}
     assert api.client.status("PATCH", f"{JOBS}/{name}/status", {"status": status}) == 200
+
+
+def complete(api: Api, name: str) -> None:
+    status = {
+        "conditions": merge((), [Condition("Complete", "True", "AllRoundsCommitted", "done")], 1, 1e9),
+        "round": {"number": 4, "total": 4, "progress": "4/4"},
+    }
+    assert api.client.status("PATCH", f"{JOBS}/{name}/status", {"status": status}) == 200
+
+
+@pytest.fixture
+def copying(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
+    """Stands in for reading the model's volume, which needs a node."""
+    copy = AsyncMock()
+    monkeypatch.setattr(download, "readable", AsyncMock())
+    monkeypatch.setattr("umbel_operator.cli.results.job_results.has_results", lambda _: False)
+    monkeypatch.setattr(download, "_download_training", copy)
+    return copy
 
 
 def test_the_examples_of_the_reference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -153,3 +174,43 @@ def test_ctrl_c_leaves_the_job_running(api: Api, monkeypatch: pytest.MonkeyPatch
         job.wait()
     assert stored(api, "interrupted") == before
     assert not any(thread.name.startswith("umbel.submit") for thread in threading.enumerate())
+
+
+def test_a_timeout_ends_only_the_waiting(api: Api) -> None:
+    job = umbel.submit(job_named("slow"))
+    before = stored(api, "slow")
+    with pytest.raises(TimeoutError, match=r"the job goes on: umbel\.attach\('slow'") as raised:
+        job.wait(timeout=0.2)
+    assert isinstance(raised.value, umbel.UmbelError)
+    assert stored(api, "slow") == before
+    with pytest.raises(umbel.UmbelError, match="timeout: -1 is not a positive number"):
+        job.wait(timeout=-1)
+
+
+async def test_an_outage_is_not_waited_out_after_the_timeout() -> None:
+    with pytest.raises(ApiError):
+        await jobs._despite_outages(AsyncMock(side_effect=[ApiError(503, "Unavailable", "down"), None]), deadline=0)
+
+
+def test_only_the_same_job_reuses_a_directory(api: Api, tmp_path: Path, copying: AsyncMock) -> None:
+    job = umbel.submit(job_named("twice"))
+    complete(api, "twice")
+    copying.side_effect = [OSError("disk full"), None, None]
+    with pytest.raises(umbel.UmbelError, match="disk full"):
+        job.wait(out=tmp_path)
+    assert job.wait(out=tmp_path).outcome == "Complete"
+    assert umbel.attach("twice").wait(out=tmp_path).outcome == "Complete"
+    job.delete()
+    with pytest.raises(umbel.UmbelError, match="nor one with this job's results"):
+        umbel.submit(job_named("twice")).wait(out=tmp_path)
+
+
+def test_an_ended_job_is_neither_suspended_nor_resumed(api: Api) -> None:
+    finished, broken = umbel.submit(job_named("finished")), umbel.submit(job_named("broken"))
+    complete(api, "finished")
+    fail(api, "broken")
+    with pytest.raises(umbel.UmbelError, match="is Complete, so it cannot be suspended"):
+        finished.suspend()
+    assert not stored(api, "finished")["spec"].get("suspend")
+    with pytest.raises(umbel.UmbelError, match="is Failed, so it cannot be resumed"):
+        broken.resume()

@@ -80,8 +80,9 @@ def check_model(model: Path, record: Record) -> tuple[bool, str]:
     others = len(arrays.keys() - set(tensors["names"]))
     unchecked = f"; its other tensors ({others}) are not in the record, and were not checked" if others else ""
     if digest == tensors["digest"]:
-        return True, f"is the model {which}, {digest}{unchecked}"
+        return True, f"is the model {which}; the digest of its tensors (not of the file) is {digest}{unchecked}"
     if digest == tensors.get("personalDigest"):
-        return True, f"is this silo's personal model {which}, whose shared model is {tensors['digest']}{unchecked}"
+        shared = f"the digest of the shared model's tensors is {tensors['digest']}"
+        return True, f"is this silo's personal model {which}; {shared}{unchecked}"
     hint = "; a silo's personal model matches only that silo's record" if record.get("personalModels") else ""
     return False, f"is not the model {which}: its tensors have the digest {digest}, and not {tensors['digest']}{hint}"

@@ -117,6 +117,10 @@ class Engine:
         """The quorum below which no `TermsChanged` can go."""
         return self._state.settings.least_quorum
 
+    def would_change(self, term: str, value: float) -> bool:
+        """Whether this value in a `TermsChanged` differs from the one in use."""
+        return self._state.settings.would_change(term, value)
+
     @property
     def trainers(self) -> int:
         """The number of members that are no test silos."""

@@ -97,6 +97,9 @@ class RoundSettings:
     def _value(self, name: str) -> float:
         return self._saved.edited(name, self._manifest[name])
 
+    def would_change(self, term: str, value: float) -> bool:
+        return value != self._value(term)
+
     def edit(self, event: ev.Edit) -> bool:
         """Apply an edit. Returns whether it changed anything."""
         match event:
@@ -106,7 +109,7 @@ class RoundSettings:
                 values = {"suspend": 1.0}
             case ev.Resumed():
                 values = {"suspend": 0.0}
-        changed = {name: value for name, value in values.items() if value != self._value(name)}
+        changed = {name: value for name, value in values.items() if self.would_change(name, value)}
         for name, value in changed.items():
             self._saved.edits[name] = (self._manifest[name], value)
         self._read_editable_values()

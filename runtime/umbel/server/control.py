@@ -14,8 +14,8 @@ from umbel.rounds.view import View
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import Publication
 
-# The field that was edited, by the term that changed. The quorum always comes together with the updates.
-EDITED_FIELDS = {name: name for name in TERM_BOUNDS if name != "quorum"} | {"updates": "silos"}
+# The field that was edited, by the term that changed.
+EDITED_FIELDS = {name: name for name in TERM_BOUNDS} | {"updates": "silos", "quorum": "silos"}
 
 
 class ControlledEngine(Protocol):
@@ -23,6 +23,11 @@ class ControlledEngine(Protocol):
 
     @property
     def least_quorum(self) -> int: ...
+
+    @property
+    def members_known(self) -> bool: ...
+
+    def would_change(self, term: str, value: float) -> bool: ...
 
 
 class ControlledDriver(Protocol):
@@ -37,7 +42,8 @@ class ControlledDriver(Protocol):
 
 
 class OperatorControl:
-    """The handler of the operator's requests on the admin port."""
+    """The handler of the operator's requests on the admin port. The operator sends all values at each start and
+    after each change, so only those that differ are logged as edits."""
 
     def __init__(self, driver: ControlledDriver, publication: Publication, settings: Settings, log: Log) -> None:
         self._driver = driver
@@ -45,6 +51,7 @@ class OperatorControl:
         self._settings = settings
         self._log = log
         self._members: frozenset[str] = frozenset()
+        self._queued: frozenset[str] = frozenset()
         self.keys = PinnedKeys()
 
     def _edit(self, what: str, event: ev.Event) -> None:
@@ -55,8 +62,10 @@ class OperatorControl:
         return self._publication.status(self._driver.view()) | {"editable": sorted(TERM_BOUNDS)}
 
     def set_members(self, silos: frozenset[str]) -> None:
+        if self._driver.engine.members_known and silos != self._members:
+            self._log("edited", what="members")
         self._members = silos
-        self._edit("members", ev.MembersChanged(silos))
+        self._driver.feed(ev.MembersChanged(silos))
 
     def set_keys(self, pins: Mapping[str, str]) -> None:
         """A silo that has used a revoked key loses its session and its open task, and stays a member."""
@@ -72,7 +81,10 @@ class OperatorControl:
             self._settings.own = own
 
     def set_queued(self, silos: frozenset[str]) -> None:
-        self._edit("queued", ev.QueuedChanged(silos))
+        if silos != self._queued:
+            self._log("edited", what="queued")
+        self._queued = silos
+        self._driver.feed(ev.QueuedChanged(silos))
 
     def set_starting(self, silos: frozenset[str]) -> None:
         """Only the first round waits for them, so that a silo that approves late holds up nobody."""
@@ -84,9 +96,9 @@ class OperatorControl:
             least = self._driver.engine.least_quorum
             fault = f"{values['quorum']} is less than spec.privacy.minCohort and spec.strategy allow"
             raise JobError([Fault("quorum", fault, f"use at least {least}")])
-        for name, edited in EDITED_FIELDS.items():
-            if name in values:
-                self._log("edited", what=edited)
+        edited = {EDITED_FIELDS[term] for term in values if self._driver.engine.would_change(term, values[term])}
+        for field in sorted(edited):
+            self._log("edited", what=field)
         self._driver.feed(ev.TermsChanged(values))
 
     def set_output(self, uri: str) -> None:

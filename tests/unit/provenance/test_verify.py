@@ -45,7 +45,7 @@ def test_the_digest_is_the_documented_one() -> None:
 @pytest.mark.parametrize(
     ("arrays", "code", "text"),
     [
-        (SHARED, 0, f"is the model of j after round 7, {DIGEST}"),
+        (SHARED, 0, f"is the model of j after round 7; the digest of its tensors (not of the file) is {DIGEST}"),
         (SHARED | {"head": np.zeros(2)}, 0, "its other tensors (1) are not in the record, and were not checked"),
         (SHARED | {"w": np.array([[1, 2.0000002]], np.float32)}, 1, f"and not {DIGEST}"),
         (SHARED | {"w": np.array([1, 2], np.float32)}, 1, f"and not {DIGEST}"),

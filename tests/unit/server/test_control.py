@@ -10,9 +10,11 @@ from typing import Any
 import pytest
 from unit.rounds.play import Play, job
 
+from umbel.core.questions.engine import ProgramProgress, QuestionEngine
 from umbel.job import JobError
 from umbel.manifest.changes import TERM_BOUNDS
 from umbel.rounds import actions as do
+from umbel.rounds.events import UNSET
 from umbel.server.control import OperatorControl
 from umbel.server.telemetry.logs import Log
 
@@ -44,3 +46,29 @@ def test_a_quorum_below_the_privacy_threshold_is_refused_with_the_whole_request(
     with pytest.raises(JobError, match=r"^quorum: 2 is less than spec\.privacy\.minCohort .*; use at least 3$"):
         control_of(play, io.StringIO()).set_terms({"total": 7, "updates": 2, "quorum": 2})
     assert play.engine.view(play.now).total == 2
+
+
+def test_values_that_the_job_has_already_are_not_logged_as_edits() -> None:
+    play, lines = Play(job(silos=6, rounds={"total": 2, "updates": 6, "quorum": 6})), io.StringIO()
+    control = control_of(play, lines)
+    control.set_terms({"total": 2, "updates": 6, "quorum": 6})
+    control.set_queued(frozenset())
+    assert not lines.getvalue()
+    for _ in range(2):
+        control.set_terms({"total": 2, "updates": 6, "quorum": 5})
+        control.set_queued(frozenset({"s0"}))
+    assert [json.loads(line)["what"] for line in lines.getvalue().splitlines()] == ["silos", "queued"]
+
+
+def test_the_first_members_and_terms_of_a_program_are_no_edits() -> None:
+    spec = job(rounds={"timeoutSeconds": 70, "gatherSeconds": 5}).spec
+    engine, lines = QuestionEngine(spec, ProgramProgress(), 0, listed=False), io.StringIO()
+    play: Any = SimpleNamespace(tell=lambda event: engine.handle(event, 0), engine=engine)
+    control = control_of(play, lines)
+    control.set_terms({"total": 2, "timeoutSeconds": 70, "gatherSeconds": 5})
+    control.set_members(frozenset({"s0", "s1"}))
+    assert not lines.getvalue()
+    for _ in range(2):
+        control.set_terms({"timeoutSeconds": 70, "gatherSeconds": UNSET})
+        control.set_members(frozenset({"s0"}))
+    assert [json.loads(line)["what"] for line in lines.getvalue().splitlines()] == ["gatherSeconds", "members"]

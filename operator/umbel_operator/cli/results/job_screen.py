@@ -41,8 +41,8 @@ AFTER_DENIALS = "the job has no quorum without the silos that denied it; ask the
 SCRIPT_RULE = "a silo runs a script only if policy.scripts in its site file allows it with its arguments"
 
 
-def headline(job: Object) -> str:
-    """Returns the job's state and progress in one line."""
+def headline(job: Object, metrics: str = "") -> str:
+    """Returns the job's state and progress in one line. ``metrics`` come before the message, which may be long."""
     status = job.get("status") or {}
     state = job_state(job)
     ended = state in (reasons.COMPLETE, reasons.FAILED)
@@ -50,6 +50,8 @@ def headline(job: Object) -> str:
     why = [condition.get("reason") if state == reasons.FAILED else "", condition.get("message")]
     progress = (status.get("round") or {}).get("progress") or ""
     progress = f", {progress}{' rounds' if '/' in progress else ''}" if progress else ""
+    if metrics:
+        progress += f", {metrics}"
     return _printable(": ".join(filter(None, [state + progress, *why])))
 
 
@@ -106,12 +108,25 @@ def warnings(job: Object) -> Iterator[str]:
         yield _printable(f"the server: {server['reason']}: {server['message']}")
 
 
+def format_latest_metrics(job: Object) -> str:
+    """Returns text like ``loss 0.24, accuracy 0.98``, which is empty while there are no metrics."""
+    phase, shown = _select_metrics((job.get("status") or {}).get("metrics") or [])
+    prefix = "" if phase == "evaluate" else "training "
+    return _printable(", ".join(f"{prefix}{entry['name']} {entry['value']:.4g}" for entry in shown))
+
+
+def _select_metrics(latest: list[Object]) -> tuple[str, list[Object]]:
+    """Returns the phase to show, and its first metrics, beginning with the loss."""
+    phase = "evaluate" if any(entry["phase"] == "evaluate" for entry in latest) else "train"
+    shown = sorted((entry for entry in latest if entry["phase"] == phase), key=lambda entry: entry["name"] != "loss")
+    return phase, shown[:METRICS_SHOWN]
+
+
 def _learning(status: Object) -> Iterator[str]:
     """Yields the first and the latest value of each metric, from the evaluations if there are any."""
     latest = status.get("metrics") or []
-    phase = "evaluate" if any(entry["phase"] == "evaluate" for entry in latest) else "train"
-    shown = sorted((entry for entry in latest if entry["phase"] == phase), key=lambda entry: entry["name"] != "loss")
-    for entry in shown[:METRICS_SHOWN]:
+    phase, shown = _select_metrics(latest)
+    for entry in shown:
         name = entry["name"]
         curve = [point for point in status.get("curve") or () if name in (point.get(phase) or {})]
         first = f", from {curve[0][phase][name]:.4g} in round {curve[0]['round']}" if len(curve) > 1 else ""

@@ -39,7 +39,6 @@ async def download_results(kube: Kube, job: Object, directory: RunDirectory) -> 
     else:
         await _download_training(kube, job, volume, directory)
     facts = directory.facts
-    facts.uid = names.job_uid(job)
     facts.outcome = reasons.COMPLETE
     facts.reason = find(job["status"]["conditions"], reasons.COMPLETE)["reason"]
     # As after a local run, they say what has happened, and not what might have.

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 import re
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
@@ -27,6 +30,10 @@ from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
 
 T = TypeVar("T")
+
+
+class WaitTimeoutError(CliError, TimeoutError):
+    """Lets a pipeline tell a job that goes on from one that has failed."""
 
 
 class HubJobs:
@@ -69,19 +76,30 @@ class JobOnHub(SubmittedJob):
         self.name = job["metadata"]["name"]
         self.namespace = job["metadata"]["namespace"]
         self._uid = job["metadata"]["uid"]
+        self._run_uid = names.job_uid(job)
         self._hub = hub
 
     def __repr__(self) -> str:
         return f"<SubmittedJob {self.namespace}/{self.name}>"
 
-    def wait(self, *, out: str | Path | None = None, quiet: bool = False) -> Run:
-        if out is not None and Path(out).exists() and (not Path(out).is_dir() or any(Path(out).iterdir())):
-            raise CliError(f"out: {out} is not an empty directory; name a new one")  # now, and not after days
+    def wait(self, *, out: str | Path | None = None, quiet: bool = False, timeout: float | None = None) -> Run:
+        if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
+            raise CliError(f"timeout: {timeout!r} is not a positive number; pass seconds, or None for no limit")
+        self._open_earlier_results(out)  # refuses now, and not after days
+        wait_again = f"umbel.attach({self.name!r}, namespace={self.namespace!r}).wait()"
         progress = JobProgress()
         show: Callable[[Object], None] = (lambda _: None) if quiet else progress.show
+        deadline = time.monotonic() + (timeout or math.inf)
+
+        def show_until_deadline(job: Object) -> None:
+            # Checked between requests, because a cancelled one leaves its socket open.
+            if time.monotonic() > deadline:
+                raise WaitTimeoutError(f"{self.name}: the wait has timed out; the job goes on: {wait_again}")
+            show(job)
 
         async def follow(kube: Kube) -> Run:
-            job = await following.follow_job(kube, await _despite_outages(lambda: self._read(kube)), show)
+            job = await _despite_outages(lambda: self._read(kube), deadline)
+            job = await following.follow_job(kube, job, show_until_deadline)
             show(job)
             progress.end_line()
             if job_state(job) == reasons.FAILED:
@@ -89,13 +107,16 @@ class JobOnHub(SubmittedJob):
                 raise CliError(
                     "\n".join([f"{self.name}: {job_screen.headline(job)}", *job_screen.warnings(job), advice])
                 )
-            directory = self._make_directory(job, out)
-            return await _despite_outages(lambda: download_results(kube, job, directory))
+            directory = self._open_earlier_results(out) or self._make_directory(job, out)
+            # A download is not cut off, or a loop of short waits would never get a large model.
+            return await _despite_outages(lambda: download_results(kube, job, directory), deadline)
 
         try:
             return self._hub.call(follow)
         except KeyboardInterrupt as interrupt:
-            interrupt.add_note(f"The job goes on: umbel.attach({self.name!r}, namespace={self.namespace!r}).wait()")
+            interrupt.add_note(f"The job goes on: {wait_again}")
+            raise
+        except WaitTimeoutError:  # an OSError, like every TimeoutError
             raise
         except OSError as error:
             raise CliError(f"the results cannot be written: {error}; choose another directory with out=") from None
@@ -121,7 +142,10 @@ class JobOnHub(SubmittedJob):
 
     def _set_suspend(self, *, suspend: bool) -> None:
         async def patch(kube: Kube) -> None:
-            await self._read(kube)
+            state = job_state(await self._read(kube))
+            if state in (reasons.COMPLETE, reasons.FAILED):
+                fault = f"is {state}, so it cannot be {'suspended' if suspend else 'resumed'}"
+                raise CliError(f"{self.name}: {fault}; delete it, or name it in a new job's spec.continueFrom")
             body = {"metadata": {"uid": self._uid}, "spec": {"suspend": suspend}}
             await kube.patch(FEDERATED_JOB, self.name, self.namespace, body)
 
@@ -137,21 +161,34 @@ class JobOnHub(SubmittedJob):
             raise CliError(f"{self.name}: was deleted; `umbel model list` shows whether its model is left")
         return job
 
+    def _open_earlier_results(self, out: str | Path | None) -> RunDirectory | None:
+        """Returns the directory if an earlier wait for this job has made it. Raises CliError if it holds other work."""
+        if out is None or not Path(out).exists() or (Path(out).is_dir() and not any(Path(out).iterdir())):
+            return None
+        with contextlib.suppress(CliError):
+            directory = RunDirectory.open(Path(out))
+            if directory.facts.uid == self._run_uid:
+                return directory
+        raise CliError(f"out: {out} is not an empty directory, nor one with this job's results; name a new one")
+
     def _make_directory(self, job: Object, out: str | Path | None) -> RunDirectory:
         metadata = {"name": self.name, "namespace": self.namespace}
         manifest = {"apiVersion": job["apiVersion"], "kind": job["kind"], "metadata": metadata, "spec": job["spec"]}
         text = yaml.dump(manifest, Dumper=Dumper, sort_keys=False, allow_unicode=True)
         path = Path(out) if out else fresh_path(self.name)
-        return RunDirectory.create(path, path / "job.yaml", {}, text=text.encode())
+        directory = RunDirectory.create(path, path / "job.yaml", {}, text=text.encode())
+        directory.facts.uid = self._run_uid  # at once, so that an interrupted download can be repeated
+        directory.save()
+        return directory
 
 
-async def _despite_outages(call: Callable[[], Awaitable[T]]) -> T:
-    """Repeats a call for as long as the API server cannot be reached."""
+async def _despite_outages(call: Callable[[], Awaitable[T]], deadline: float) -> T:
+    """Repeats a call while the API server cannot be reached, until ``deadline`` on the monotonic clock."""
     while True:
         try:
             return await call()
         except ApiError as error:
-            if error.status not in (0, 502, 503, 504):
+            if error.status not in (0, 502, 503, 504) or time.monotonic() > deadline:
                 raise
         await asyncio.sleep(following.LOOK_SECONDS)
 

@@ -26,7 +26,8 @@ class JobProgress:
                 self.end_line()
                 print(f"warning: {warning}", flush=True)
         self._warnings = set(warnings)
-        line = f"{job['metadata']['name']} {_bar(job)} {job_screen.headline(job)}"
+        metrics = job_screen.format_latest_metrics(job)
+        line = f"{job['metadata']['name']} {_bar(job)} {job_screen.headline(job, metrics)}"
         if sys.stdout.isatty():
             line = line[: shutil.get_terminal_size().columns - 1]  # a line that wraps cannot be drawn again
         if line == self._line:

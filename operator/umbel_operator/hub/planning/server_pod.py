@@ -186,5 +186,5 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
             scheduled.get("reason") or "Unschedulable"
         ), "no node takes the server's pod, or its volume is not bound"
     if "running" in state:
-        return "Starting", "the server is starting"
+        return "Starting", "its process is starting"
     return "Pending", "its pod is being started; if this lasts, `kubectl describe pod` shows what it waits for"

@@ -85,6 +85,13 @@ class QuestionEngine:
     def is_member(self, silo: str) -> bool:
         return silo in (self._members or ())
 
+    def would_change(self, term: str, value: float) -> bool:
+        """Whether this value in a `TermsChanged` differs from the one in use."""
+        if term == "gatherSeconds":
+            return self._gather != (GATHER_SECONDS if value == ev.UNSET else value)
+        in_use = {"activeDeadlineSeconds": self._active_deadline, "timeoutSeconds": self.timeout}
+        return term in in_use and value != in_use[term]
+
     def handle(self, event: ev.Event, now: float) -> None:
         """Takes an event of the operator."""
         self._pass_time(now)
