@@ -120,13 +120,13 @@ def test_a_short_trial_leaves_only_an_audit_entry(silo: Silo, code: str) -> None
     assert sorted(path.name for path in silo.state.iterdir()) == ["audit", "trials"]
     assert not silo.leftovers()
     entry = silo.ask("audit").splitlines()[1]
-    assert "tried  default/study  a few steps, alone, by " in entry
+    assert "tried  default/study  started a few steps, alone, by " in entry
 
 
 @pytest.mark.parametrize("code", ["client", "script"])
 def test_the_whole_training_equals_the_local_baseline(silo: Silo, code: str, tmp_path: Path) -> None:
     """A comparison publishes the mean over its silos, so all of them get this silo's rows."""
-    manifest = silo.write(code, "config")
+    manifest = silo.write(code, "config", evaluation={})
     silo.ask("try", manifest, "--train", "--yes")
 
     job = shutil.copytree(CODE, tmp_path / "author")
@@ -152,7 +152,7 @@ def test_it_starts_from_the_file_in_the_jobs_folder_and_from_its_private_paramet
     silo.site["process"]["appPath"] = [str(folder)]
     app = {"client": "counting:app"} if code == "client" else {"script": "counting.py"}
     model = {"localParameters": ["head"], "initial": {"from": "Checkpoint", "uri": "start.safetensors"}}
-    silo.ask("try", silo.write(code, app=app, model=model), "--train", "--yes")
+    silo.ask("try", silo.write(code, app=app, model=model, evaluation={}), "--train", "--yes")
     assert silo.alone() == {"1": {"loss": 112}, "2": {"loss": 114}, "3": {"loss": 116}}
 
 
@@ -177,6 +177,33 @@ def test_metrics_gains_a_column(silo: Silo) -> None:
     ]
 
 
+def test_a_small_silo_trains_alone_and_sees_its_metrics_before_any_job(silo: Silo) -> None:
+    (silo.folder / "counting.py").write_text(BODY_AND_HEAD["client"])
+    silo.site["process"]["appPath"] = [str(silo.folder)]
+    assert "name the agent's --state-dir" in silo.ask("metrics", "study", fails=True)
+    manifest = silo.write(app={"client": "counting:app"}, privacy={"minExamples": 21})
+    assert "20 examples\nnotice: that is fewer than minExamples (21)" in silo.ask("try", manifest, "--train", "--yes")
+    expected = ["round", "loss", "alone", "0", "100", "1", "102", "2", "104", "3", "106"]
+    assert silo.ask("metrics", "study").split() == expected
+    silo.add_client()
+    assert silo.ask("metrics", "study").split() == expected
+    assert "no state of this job" in silo.ask("metrics", "study", "--uid=other", fails=True)
+
+
+def test_a_failure_on_the_sample_is_the_authors(silo: Silo) -> None:
+    (silo.folder / "counting.py").write_text(BODY_AND_HEAD["script"])
+    silo.site["process"]["appPath"] = [str(silo.folder)]
+    manifest = silo.write("script", app={"script": "counting.py", "args": ["{data}"], "sample": "lost.csv"})
+    assert "own lost.csv; an error there is the author's" in silo.ask("try", manifest, "--yes", fails=True)
+
+
+def test_a_list_of_jobs_gets_one_error(silo: Silo) -> None:
+    manifest = silo.folder / "all.yaml"
+    manifest.write_text("{apiVersion: v1, kind: List, items: []}")
+    (line,) = silo.ask("try", manifest, fails=True).splitlines()
+    assert "kind: is List; give one job" in line
+
+
 def test_a_silo_prepares_from_its_own_rows_and_says_so(silo: Silo) -> None:
     output = silo.ask("try", silo.write("script", "study"), "--yes")
     assert "spec.prepare: this silo prepares from its own rows" in output
@@ -190,6 +217,7 @@ def test_a_failure_shows_its_traceback_and_leaves_nothing(silo: Silo, code: str)
     assert done.returncode == 1
     assert 'raise KeyError("stage")' in done.stdout
     assert "umbel: the job's code has failed" in done.stdout
+    assert "It can contain your data" in done.stderr
     assert not silo.leftovers()
     assert not (silo.state / "alone").exists()
 
@@ -232,6 +260,7 @@ def test_a_trial_waits_for_its_turn(silo: Silo) -> None:
             {"app": {"client": "a:b", "image": f"other@sha256:{'0' * 64}"}},
             "the silo's policy does not allow this image",
         ),
+        ({"silos": [{"name": name, "dataset": "other"} for name in SILOS]}, "(other); it has south;"),
         ({}, "This trial is not confined"),
     ],
 )

@@ -77,6 +77,9 @@ def _validated(data: Mapping[str, Any]) -> FederatedJob:
         raise JobError(
             [Fault("the manifest", f"is {kind(data)}", "write a mapping with apiVersion, kind, metadata, spec")]
         )
+    if data.get("kind") == "List":
+        remedy = "give one job, as from `kubectl get federatedjob NAME -o yaml`"
+        raise JobError([Fault("kind", "is List", remedy)])
     faults = [fault for key in data for fault in _check_key(key, ())]
     if isinstance(data.get("metadata"), Mapping):
         faults += [fault for key in data["metadata"] for fault in _check_key(key, ("metadata",))]

@@ -181,14 +181,23 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
             return list(_train(app, plan, state, brief=False, last_round=1))
 
 
-def _train(app: Client, plan: SimulationPlan, state: Path, *, brief: bool, last_round: int = 0) -> Iterator[Evaluation]:
+def _train(
+    app: Client, plan: SimulationPlan, state: Path, *, brief: bool, last_round: int | None = None
+) -> Iterator[Evaluation]:
     """Prints a line for each round, and yields the evaluations."""
     baseline = create_simulator(app, plan, state, _say, TrialMachines(brief=brief))
     assert isinstance(baseline, Baseline)
     with contextlib.closing(baseline.clients):
         if not baseline.panel:
             raise ClientError(f"the job's code finds no examples in the dataset {plan.dataset_of(plan.names[0])}")
-        _say(f"{baseline.clients.count(plan.names)[0]} examples")
+        examples = baseline.clients.count(plan.names)[0]
+        _say(f"{examples} examples")
+        min_examples = plan.job.spec.privacy.min_examples
+        if examples < min_examples:
+            _say(
+                f"notice: that is fewer than minExamples ({min_examples}), which counts a round's silos together; "
+                "it does not keep this silo from training"
+            )
         total = "" if plan.job.spec.app.script or last_round else f"/{plan.job.spec.rounds.total}"
         for record in baseline.run():
             measured = baseline.measured[0] if record.evaluation and baseline.measured else {}

@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import stat
 import sys
+from pathlib import Path
 
 from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.backends.container.command_line import Abilities, User
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.settings.site_datasets import SiteDataset
+from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset
 
 ACL = "system.posix_acl_access"
 
@@ -26,6 +27,8 @@ def check_containers(site: SiteFile) -> list[tuple[str, str]]:
     remark = f" ({program} cannot limit {unlimited} for this user)" if unlimited else ""
     if abilities.kind == "apptainer":
         remark = " (a client's log says whether Apptainer can limit its cpu and memory)"
+    if site.container.options:
+        remark += " (not checked: options and GPUs, which `umbel agent try` uses)"
     looks = [(engine.FIELD + remark, "")]
     for name, dataset in site.datasets.items():
         if dataset.path or dataset.volumes or dataset.secret_env:
@@ -34,7 +37,7 @@ def check_containers(site: SiteFile) -> list[tuple[str, str]]:
 
 
 def dataset_fault(dataset: SiteDataset, abilities: Abilities) -> str:
-    """Returns why a container cannot use the dataset, or "". The files inside a folder are not checked."""
+    """Returns why a container cannot use the dataset, or ""."""
     user = engine.container_user()
     if not abilities.keeps_groups:
         user = User(user.uid, user.gid)
@@ -43,9 +46,35 @@ def dataset_fault(dataset: SiteDataset, abilities: Abilities) -> str:
         if not os.access(path, os.R_OK):
             return f"{path} is missing, or cannot be read; correct the site file, or the permissions"
         if path in mounted and not _permits_reading(path, user):
-            remedy = f"allow it, as by `setfacl -R -m u:{user.uid}:rX {path}`"
-            return f"{path} cannot be read by the container's user, {user.uid}; {remedy}"
+            return _describe_unreadable(path, path, user)
+    if dataset.path and os.path.isdir(dataset.path):
+        return _find_folder_fault(Path(dataset.path), user, has_volumes=bool(dataset.volumes))
     return ""
+
+
+def _find_folder_fault(folder: Path, user: User, *, has_volumes: bool) -> str:
+    """One usable entry is enough, since a job need not read the others, such as lost+found."""
+    fault = ""
+    for entry in folder.iterdir():
+        if entry.is_symlink() and not _stays_inside(entry, folder):
+            if has_volumes or entry.readlink().is_relative_to(DATA):  # its target may exist in the container
+                return ""
+            fault = f"{entry} is a link that a container cannot follow; put the file itself into {folder}"
+        elif os.path.exists(entry) and _permits_reading(str(entry), user):
+            return ""
+        else:
+            fault = _describe_unreadable(str(entry), str(folder), user)
+    return fault
+
+
+def _stays_inside(link: Path, folder: Path) -> bool:
+    """An absolute link does not, since the folder has another path in the container."""
+    return not link.readlink().is_absolute() and Path(os.path.realpath(link)).is_relative_to(folder.resolve())
+
+
+def _describe_unreadable(path: str, mounted: str, user: User) -> str:
+    remedy = f"allow it, as by `setfacl -R -m u:{user.uid}:rX {mounted}`"
+    return f"{path} cannot be read by the container's user, {user.uid}; {remedy}"
 
 
 def _permits_reading(path: str, user: User) -> bool:

@@ -40,6 +40,10 @@ IMAGE = click.option("--image", default="", help="Image of the pod that reads th
 T = TypeVar("T")
 
 
+class NoClientState(CliError):
+    """The silo has no state of a job, as before it has taken part."""
+
+
 @click.command("logs")
 @click.argument("job")
 @UID
@@ -66,12 +70,22 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     """
     state = StoredClientState(job, uid, image, AgentState.of(**where))
     content = io.BytesIO()
-    state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
+    why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
+    missing = CliError(f"{state.job}: has no metrics here; {why}")
+    try:
+        state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
+    except NoClientState as error:
+        if uid:
+            raise
+        missing = error
     found = own_metrics.parse(content.getvalue())
-    if not found:
-        why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
-        raise CliError(f"{state.job}: has no metrics here; {why}")
     alone = _trained_alone(state)
+    if not found:
+        if not alone:
+            raise missing
+        click.echo(f"{state.job}: the job itself has no metrics here, so these are only the trial's", err=True)
+        _print_alone(alone)
+        return
     # Each metric's own column, and then those of its comparisons that have a value.
     table: list[tuple[str, list[float | None]]] = []
     for name in dict.fromkeys(name for each in found for name in each.metrics):
@@ -83,6 +97,15 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     for index, each in enumerate(found):
         values = (column[index] for _, column in table)
         rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
+    for line in format_table(rows, right_from=0):
+        click.echo(line)
+
+
+def _print_alone(alone: Mapping[int, Mapping[str, float]]) -> None:
+    columns = dict.fromkeys(name for values in alone.values() for name in values)
+    rows = [["round", *(f"{bounded(name)} alone" for name in columns)]]
+    for number, values in alone.items():
+        rows.append([str(number), *(f"{values[name]:.4g}" if name in values else "-" for name in columns)])
     for line in format_table(rows, right_from=0):
         click.echo(line)
 
@@ -164,7 +187,8 @@ class StoredClientState:
         try:
             found = {kept.owner.job_uid: kept.folder for kept in state.all() if kept.owner.job == self.job}
         except OSError as error:
-            raise CliError(f"{state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
+            kind = NoClientState if isinstance(error, FileNotFoundError) else CliError
+            raise kind(f"{state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
         return self._one(found, str(state.path))
 
     async def _from_volume(self, paths: Sequence[str], into: BinaryIO) -> int:
@@ -215,7 +239,7 @@ class StoredClientState:
             remedy = (
                 "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState"
             )
-            raise CliError(f"{self.job}: no state of this job in {where}; {remedy}")
+            raise NoClientState(f"{self.job}: no state of this job in {where}; {remedy}")
         if len(found) > 1:
             listed = ", ".join(uid[:8] for uid in found)
             raise CliError(f"{self.job}: several jobs had that name: {listed}; name one with --uid")

@@ -19,7 +19,7 @@ from umbel.common import exit_codes, trial_messages
 from umbel.common.trial_messages import TrialRequest
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
-from umbel_operator.agent.allocation import NODES, TASKS, allocation
+from umbel_operator.agent.allocation import NODES, TASKS, allocation, pod_resources
 from umbel_operator.agent.approvals.request import client_of
 from umbel_operator.agent.audit import entries, writer
 from umbel_operator.agent.backends import selection
@@ -28,7 +28,7 @@ from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchError
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.policy import TO_BE_ASKED, decide
+from umbel_operator.agent.policy import TO_BE_ASKED, UNKNOWN_DATASET, decide
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.trials import on_machine
 from umbel_operator.agent.trials.folders import trial_folder
@@ -79,7 +79,7 @@ def try_command(manifest: Path, train: bool, yes: bool, **where: Any) -> int:
     finally:
         output.end()
     if code or output.metrics is None:
-        return _explain_failure(code, output, site)
+        return _explain_failure(code, output, trial, job)
     if not train:
         click.echo(f"passed: the job's code runs on {client.dataset}")
     elif output.metrics:
@@ -135,6 +135,8 @@ def _allowed_client(manifest: Path, job: FederatedJob, site: SiteFile) -> Federa
     decision = decide(client, site if request.image else allowing_any_image(site), {})
     if decision.reason not in TO_BE_ASKED:
         remedy = "change the site file, or ask the job's author for another manifest"
+        if decision.reason == UNKNOWN_DATASET:
+            remedy = f"it has {', '.join(site.datasets) or 'none'}; {remedy}"
         raise CliError(f"{manifest}: {decision.message} ({decision.detail}); {remedy}")
     return replace(client, name=f"trial-{time.time_ns() // 1000:x}-{secrets.token_hex(2)}")
 
@@ -192,8 +194,9 @@ async def _run(trial: Trial, place: Path | SiloNamespace) -> int:
         return await run(trial, folder)
 
 
-def _explain_failure(code: int, output: TrialOutput, site: SiteFile) -> int:
+def _explain_failure(code: int, output: TrialOutput, trial: Trial, job: FederatedJob) -> int:
     """Returns the exit code. Raises CliError if the job's code has not even begun."""
+    site = trial.site
     if output.is_too_old and site.local_code:
         raise CliError(f"{site.local_code[0]} has an Umbel without trials; upgrade it to the agent's release")
     if output.is_too_old:
@@ -201,10 +204,24 @@ def _explain_failure(code: int, output: TrialOutput, site: SiteFile) -> int:
     if site.container is not None and code in (spec.NOT_PULLED, spec.NOT_STARTED):
         return exit_codes.MISCONFIGURED  # the runner has said why
     if code == 128 + signal.SIGKILL:
-        _tell("failed: the trial was killed; if memory was short, the job's author has to raise spec.silos[].resources")
-    else:
-        _tell("failed: check your data and the site file against the output above, or send it to the job's author")
+        _tell(f"failed: the trial was killed, perhaps for lack of memory; {describe_memory_limit(trial.client, site)}")
+        return exit_codes.FAILED
+    _tell("failed: see the output above. It can contain your data, such as patients' rows; remove them before sharing")
+    if job.spec.app.sample:
+        _tell(f"the script also runs on the job's own {job.spec.app.sample}; an error there is the author's to correct")
     return exit_codes.FAILED
+
+
+def describe_memory_limit(client: FederatedClient, site: SiteFile) -> str:
+    """Names the limit, and who can raise it."""
+    limit = pod_resources(client, site.pods)["limits"].get("memory")
+    is_plain_process = site.process is not None and site.container is None
+    if limit is None or is_plain_process:
+        return "Umbel has set no limit"
+    if any(amounts.get("memory") == limit for amounts in client.resources.values()):
+        return f"its limit is {limit}, which the job's author can raise in spec.silos[].resources"
+    field = "ceilings" if site.pods.ceilings.get("memory") == limit else "defaults"
+    return f"its limit is {limit}, which you can raise in the site file's pods.{field}"
 
 
 def _keep(state: AgentState, client: FederatedClient, metrics: dict[int, dict[str, float]]) -> None:

@@ -20,6 +20,8 @@ from umbel_operator.agent.backends.process.process_client import StartContainer
 from umbel_operator.agent.federatedclient import ServerAddress
 from umbel_operator.agent.policy import decide
 from umbel_operator.agent.settings.site import SiteError, SiteFile, check_backend
+from umbel_operator.agent.upkeep.containers import check_containers
+from umbel_operator.cli.at_silo.agent_try import describe_memory_limit
 
 SERVER = ServerAddress("grpcs://hub.example.org:8443", "digits.default.umbel.internal")
 USER = User(1000, 100, (4000,))
@@ -150,3 +152,47 @@ def test_an_engine_that_is_missing_or_refuses(tmp_path: Path) -> None:
     (tmp_path / "docker").chmod(0o755)
     with pytest.raises(engine.EngineError, match=r"does not work for the agent's user \(permission denied\)"):
         engine.ask_abilities(f"{tmp_path}/docker")
+
+
+@pytest.fixture
+def working_engine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its containers have a user who owns none of the test's files."""
+    monkeypatch.setattr(engine, "ask_abilities", lambda _: Abilities("podman", limits=BOTH))
+    monkeypatch.setattr(engine, "container_user", lambda: User(54321, 54321))
+
+
+@pytest.mark.usefixtures("working_engine")
+@pytest.mark.parametrize("target", [None, __file__, "../outside.csv"], ids=["private", "absolute", "relative"])
+def test_a_folder_needs_one_usable_entry(target: str | None, tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    site = site_file(datasets={"named": {"path": str(tmp_path)}}, process={"container": {}})
+    if target:
+        (tmp_path / "1.csv").symlink_to(target)
+    else:
+        (tmp_path / "1.csv").touch(0o600)
+    assert ("1.csv is a link" if target else "1.csv cannot be read") in check_containers(site)[1][1]
+    (tmp_path / "2.csv").touch()
+    (tmp_path / "2.csv").chmod(0o644)
+    assert check_containers(site)[1] == ("the files of dataset named", "")
+
+
+@pytest.mark.usefixtures("working_engine")
+def test_check_says_that_it_tries_no_option() -> None:
+    assert "not checked: options and GPUs" in check_containers(site_with(["--device", "nvidia.com/gpu=1"]))[0][0]
+
+
+@pytest.mark.parametrize(
+    ("pods", "limits", "expected"),
+    [
+        ({}, {}, "2Gi, which you can raise in the site file's pods.defaults"),
+        (
+            {"ceilings": {"memory": "1Gi"}, "defaults": {}},
+            {},
+            "1Gi, which you can raise in the site file's pods.ceilings",
+        ),
+        ({}, {"memory": "3Gi"}, "3Gi, which the job's author can raise"),
+    ],
+)
+def test_a_killed_trial_names_its_limit(pods: dict[str, Any], limits: dict[str, str], expected: str) -> None:
+    site = site_file(process={"container": {}}, pods=pods)
+    assert expected in describe_memory_limit(client(resources={"limits": limits}), site)
