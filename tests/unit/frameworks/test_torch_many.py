@@ -110,3 +110,18 @@ def test_a_layer_that_the_factory_freezes_by_its_context_is_not_trained(together
             app.fit(after, ctx)
         moved = {name for name in before if (before[name] != after[name]).any()}
         assert moved == {f"{trained}.weight", f"{trained}.bias"}
+
+
+def test_a_factory_without_a_context_is_called_once_for_silos_with_their_own_config() -> None:
+    made = []
+
+    def recorded_network() -> Any:
+        made.append(network())
+        return made[-1]
+
+    app = umbel.torch.federate_many(recorded_network, examples)
+    model = app.initial(context("a"))
+    made.clear()
+    for name, batch_size in SIZES.items():
+        app.fit(model, Context(silo=name, dataset=Dataset(name), config={"batchSize": batch_size}))
+    assert len(made) == 1

@@ -16,7 +16,7 @@ import torch
 from torch.func import functional_call, grad, vmap
 from torch.nn import functional
 
-from umbel.frameworks.common.arguments import build
+from umbel.frameworks.common.arguments import build, takes_context
 from umbel.frameworks.torch.vmap_convolutions import ChannelsLastMode, to_channels_last
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.context import Context
@@ -216,7 +216,7 @@ class TorchMany(Client):
     def _shared_module(self, ctx: Context | Cohort) -> torch.nn.Module:
         """Returns the module, which is called with the weights of each client. Making it leaves the state of torch's
         random generator unchanged."""
-        settings = (ctx.config, ctx.data, ctx.seed)
+        settings = (ctx.config, ctx.data, ctx.seed) if takes_context(self._factory) else ()
         if self._module is None or settings != self._module_settings:
             with torch.random.fork_rng():
                 self._module = self._build_module(ctx)
