@@ -11,6 +11,7 @@ from lifelines import CoxPHFitter, KaplanMeierFitter
 from lifelines.statistics import proportional_hazard_test
 
 from umbel.analytics.report import frames, page, text
+from umbel.analytics.report.export import export
 from umbel.analytics.rounded import curves, numbers
 from umbel.manifest.checks.analysis import faults
 from umbel.manifest.fields.analysis import Analysis
@@ -125,6 +126,9 @@ def test_the_test_of_proportional_hazards_equals_lifelines(tmp_path, monkeypatch
     for low, high, cell in ((0.05, 0.24, ">0.05"), (0.28, 0.4, ">0.2"), (0.0004, 0.0021, "<0.003"), (0, 0, "<0.001")):
         result["steps"][0]["cox"]["proportionalHazards"][0].update(p=low, pAtLeast=low, pAtMost=high)
         assert cell in text(result).partition("Test of proportional hazards")[2].split()
+    result["steps"][0]["cox"]["proportionalHazards"][0].update(p=0.05, pAtLeast=0.05, pAtMost=0.24)
+    exported = pd.read_csv(next(path for path in export(result, tmp_path / "paper") if "proportional" in path.name))
+    assert exported.loc[0, ["p", "max. rounding error of p"]].tolist() == [0.05, 0.19]
     monkeypatch.setattr(numbers, "share_of_error", lambda persons: 1e-9)
     tests = rounded(tmp_path, table, columns, {"survival": step})["steps"][0]["cox"]["proportionalHazards"]
     assert [test["statistic"] for test in tests] == pytest.approx(expected.tolist(), rel=1e-4)

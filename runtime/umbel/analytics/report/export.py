@@ -58,8 +58,9 @@ def _files(result: Json) -> Iterator[tuple[str, bytes]]:
         notes += ["", "", wording.heading(number, step), wording.basis(step)]
         for name, part in _name_exhibits(number, [] if "failed" in step else exhibits(wording, step)).items():
             if isinstance(part, ReportTable):
-                yield f"{name}.csv", _csv(part).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
-                notes += ["", f"{name}.csv: {part.title}", *part.notes]
+                table = part.for_export or part
+                yield f"{name}.csv", _csv(table).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
+                notes += ["", f"{name}.csv: {table.title}", *table.notes]
             else:
                 yield f"{name}.svg", _svg(part).encode()
                 notes += ["", f"{name}.svg: {part.title}", _caption(part)]

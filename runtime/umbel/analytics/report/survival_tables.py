@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from umbel.analytics.report.digits import lower_bound, max_distance, place_of, upper_bound, write_number
-from umbel.analytics.report.model_tables import coefficient_table, joint_tests, weighting
+from umbel.analytics.report.model_tables import coefficient_table, joint_tests, p_of_test, weighting
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
 from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, p_is
@@ -97,21 +98,30 @@ def _cox_tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
 
 
 def _proportional_hazards(wording: Wording, cox: Json) -> Iterator[ReportTable]:
+    if cox.get("proportionalHazards"):
+        shown = _tabulate_hazard_tests(wording, cox, _bound_p, "Rounding leaves only a bound of each p.")
+        # Programs read an export, so its cells are numbers, and only its note says that they are bounds.
+        note = "Each p is the least that the rounding allows, so 0.05 means that the exact one is no smaller."
+        yield replace(shown, for_export=_tabulate_hazard_tests(wording, cox, p_of_test, note))
+
+
+def _tabulate_hazard_tests(
+    wording: Wording, cox: Json, write_p: Callable[[Wording, Json], Cell], rounding_note: str
+) -> ReportTable:
     terms = ModelTerms(cox)
     rows: list[list[Cell]] = []
-    for test in cox.get("proportionalHazards", ()):
-        cells: list[Cell] = [HIDDEN] * 2 if test["p"] is None else [wording.statistic(test), _bound_p(wording, test)]
+    for test in cox["proportionalHazards"]:
+        cells: list[Cell] = [HIDDEN] * 2 if test["p"] is None else [wording.statistic(test), write_p(wording, test)]
         rows.append([terms.label(wording, test["term"]), *cells])
-    if rows:
-        note = (
-            "A small p means that the hazard ratio changes with time. This is Grambsch and Therneau's approximate test "
-            "of the scaled Schoenfeld residuals against untransformed time, with 1 df. R's cox.zph does another test, "
-            "and can find a change that this one misses."
-        )
-        if "inference" in wording.result:
-            note += " Rounding leaves only a bound of each p."
-        head = ["", wording.chi_squared, "p"]
-        yield ReportTable.from_cells("Test of proportional hazards", head, rows, [note, *wording.signs(rows)])
+    note = (
+        "A small p means that the hazard ratio changes with time. This is Grambsch and Therneau's approximate test "
+        "of the scaled Schoenfeld residuals against untransformed time, with 1 df. R's cox.zph does another test, "
+        "and can find a change that this one misses."
+    )
+    if "inference" in wording.result:
+        note += f" {rounding_note}"
+    head = ["", wording.chi_squared, "p"]
+    return ReportTable.from_cells("Test of proportional hazards", head, rows, [note, *wording.signs(rows)])
 
 
 def _bound_p(wording: Wording, test: Json) -> Cell:

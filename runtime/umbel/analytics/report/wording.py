@@ -31,7 +31,7 @@ class ReportTable:
     """A table of text, for the console and the report.
 
     A row whose first cell begins with a space is indented under the row above it. ``max_errors`` has the columns
-    that only an export adds, each with its heading first.
+    that only an export adds, each with its heading first. ``for_export``, if set, is exported in this table's place.
     """
 
     title: str
@@ -39,6 +39,7 @@ class ReportTable:
     rows: Sequence[Sequence[str]]
     notes: Sequence[str] = field(default_factory=list)
     max_errors: Sequence[Sequence[str]] = ()
+    for_export: ReportTable | None = None
 
     @classmethod
     def from_cells(
