@@ -66,6 +66,11 @@ def least_quorum(spec: Spec) -> int:
     return max(spec.least_cohort, needed, masks[spec.privacy.secure_aggregation])
 
 
+def accepts_partial_updates(spec: Spec) -> bool:
+    """Under Everyone, silos send only full updates, even if the strategy has forced another ``partialUpdates``."""
+    return spec.rounds.partial_updates != "Refuse" and spec.privacy.secure_aggregation != "Everyone"
+
+
 def gather_seconds(spec: Spec) -> float:
     """Returns how long a round waits for absent members before it opens."""
     given = spec.rounds.gather_seconds

@@ -11,6 +11,7 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
+from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
 from umbel.rounds import actions as do
 from umbel.secure_aggregation import scaling
@@ -145,9 +146,6 @@ def algorithm(name: str, of: Algorithm) -> pb.Algorithm:
 def task(
     action: do.SendTask, job: FederatedJob, epoch: int, strategy: Strategy, model_digest: str, model_codec: str = ""
 ) -> pb.ServerMessage:
-    # Under Everyone a silo sends only full updates, also if the strategy would take partial ones. It corrects a task
-    # that says otherwise, and its kept work would then not match the next attempt's task.
-    accepts_partial = job.spec.rounds.partial_updates != "Refuse" and job.spec.privacy.secure_aggregation != "Everyone"
     return pb.ServerMessage(
         task=pb.Task(
             phase=pb.EVALUATE if action.evaluation else pb.TRAIN,
@@ -161,7 +159,7 @@ def task(
             strategy=job.spec.strategy.name,
             strategy_parameters=strategy.parameters,
             training_loss=TRAINING_LOSS in strategy.scalars,
-            accepts_partial=accepts_partial,
+            accepts_partial=accepts_partial_updates(job.spec),
             model_codec=model_codec,
         )
     )
