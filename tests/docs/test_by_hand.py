@@ -101,7 +101,8 @@ def test_a_job_by_hand(machines: Machines) -> None:
 
     table = SERVER.read_text("utf-8").partition("## `/status`")[2].partition("\n## ")[0]
     told = {key for line in table.splitlines() if line[:1] == "|" for key in re.findall(r"`(\w+)`", line.split("|")[1])}
-    assert told - {"preparing"} == (status(machines, "observer") or {}).keys()  # this job has no spec.prepare
+    unused = {"preparing", "initial"}  # this job has neither spec.prepare nor spec.evaluation.initial
+    assert told - unused == (status(machines, "observer") or {}).keys()
 
     def complete() -> bool:
         return (status(machines, "observer") or {}).get("phase") == "Complete"
