@@ -69,7 +69,8 @@ def check(case: Case, folder: Path, kinds=(Deployment, MaskedDeployment)) -> Dep
     for record, losses in zip(records, wanted.metrics, strict=True):
         released = record["train"].get("loss"), record["evaluate"].get(case.metric)
         np.testing.assert_allclose(np.array(released, float), np.array(losses, float), rtol=2e-4)  # None is NaN
-    assert played.board.initial.get("evaluate", {}).get(case.metric) == pytest.approx(wanted.initial, rel=2e-4)
+    initial_loss = played.board.initial.get("evaluate", {}).get(case.metric)
+    assert initial_loss == (None if wanted.initial is None else pytest.approx(wanted.initial, rel=2e-4))
     check_sites(case, records, wanted)
     if case.noise:
         attempts = np.bincount([evaluation for evaluation, *_ in played.attempts])
