@@ -103,8 +103,10 @@ class MaskedTasks:
 
     def declares(self, examples: int) -> None:
         """Remembers a declared number of examples. An open attempt may still use an earlier one as the weight."""
-        if examples not in self.declared:
-            self.declared.append(examples)
+        # A repeated number moves to the end, so that the oldest one is forgotten first.
+        if examples in self.declared:
+            self.declared.remove(examples)
+        self.declared.append(examples)
 
     def join(self, job_uid: str) -> None:
         """Opens the journal of unmasked sums. Raises CodeFault."""

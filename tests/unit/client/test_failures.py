@@ -115,3 +115,19 @@ def test_a_pods_message_keeps_the_rounds_for_the_audit_record(tmp_path: Path, mo
     message.write_text('{"sentSoFar": "1-4"}')
     giving_up.note(Failure("Memory"), tmp_path, [message])
     assert json.loads(message.read_text()) == {"sentSoFar": "1-4", "failure": {"reason": "Memory"}}
+
+
+async def test_a_new_process_whose_import_has_failed_is_not_used_again(tmp_path: Path) -> None:
+    process = Process(setup(tmp_path))
+    code = UserCode(process, tmp_path)
+    try:
+        await code.join(FakeServer({"w": np.zeros(1, np.float32)}).welcome().welcome)
+        process.kill()
+        (tmp_path / "study.py").write_text("raise OSError('the share is not mounted')")
+        with pytest.raises(CodeFault):
+            await code.count()
+        (tmp_path / "study.py").write_text(SOURCE.replace("else 20", "else 300"))
+        await code.count()
+    finally:
+        await code.close()
+    assert code.examples == 300

@@ -141,8 +141,12 @@ class Process:
                 self._child = await Child.start(lambda connection: self._start(self._setup, connection, self.shared))
                 self._child.send(self._setup.to_message())
                 # Replaying these prepares the new process as the old one was.
-                for preparation in self._known:
-                    await self._exchange(self._child, preparation)
+                try:
+                    for preparation in self._known:
+                        await self._exchange(self._child, preparation)
+                except CodeFault:
+                    self.kill()  # the next request must not reach a process that is only half prepared
+                    raise
             answer = await self._exchange(self._child, request, body)
             if keep:
                 self._known.append(request)
