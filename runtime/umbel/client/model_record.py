@@ -7,7 +7,7 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
-from umbel.provenance.digest import describe_tensors, digest_tensors, map_tensors
+from umbel.provenance.digest import describe_tensors, digest_stored_tensors
 from umbel.provenance.record_file import NO_RECORD, write_record
 from umbel.tensors.layout import Array
 
@@ -24,8 +24,7 @@ def store_record(state: Path, record_json: str, shared: Mapping[str, Array]) -> 
             return
         record = {**json.loads(record_json), "tensors": describe_tensors(shared)}
         if record.get("personalModels"):
-            personal = map_tensors(model)
-            record["tensors"]["personalDigest"] = digest_tensors({name: personal[name] for name in shared})
+            record["tensors"]["personalDigest"] = digest_stored_tensors(model, shared)
         write_record(model, record)
     except (OSError, ValueError, TypeError, KeyError, RecursionError) as error:
         log.warning("the record of the final model cannot be written: %s", error)

@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.provenance.digest import digest_tensors, map_tensors
+from umbel.provenance.digest import digest_stored_tensors, list_tensors
 
 FORMAT = 1
 SUFFIX = ".record.json"
@@ -68,16 +68,16 @@ def read_record(path: Path) -> Record:
 def check_model(model: Path, record: Record) -> tuple[bool, str]:
     """Returns whether the file has the record's shared tensors, and a sentence on what it holds. Raises CliError."""
     try:
-        arrays = map_tensors(model)
+        names = set(list_tensors(model))
     except (OSError, ValueError) as error:
         raise CliError(f"{model}: {error}; name a model that a job has written") from None
     tensors = record["tensors"]
     which = f"of {record['manifest']['metadata']['name']} after round {record['round']}"
-    missing = [name for name in tensors["names"] if name not in arrays]
+    missing = [name for name in tensors["names"] if name not in names]
     if missing:
         return False, f"is not the model {which}: it lacks {len(missing)} of its tensors, such as {missing[0]!r}"
-    digest = digest_tensors({name: arrays[name] for name in tensors["names"]})
-    others = len(arrays.keys() - set(tensors["names"]))
+    digest = digest_stored_tensors(model, tensors["names"])
+    others = len(names - set(tensors["names"]))
     unchecked = f"; its other tensors ({others}) are not in the record, and were not checked" if others else ""
     if digest == tensors["digest"]:
         return True, f"is the model {which}; the digest of its tensors (not of the file) is {digest}{unchecked}"

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel.errors import CliError
-from umbel.provenance.digest import describe_tensors, map_tensors
+from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import Origin, read_origin
 from umbel.provenance.record import build_record, read_history
 from umbel.provenance.record_file import Record, locate_record, read_record, write_record
@@ -27,7 +27,7 @@ def write_model_records(run: RunDirectory, rounds: dict[Path, int], origin: Orig
             write_record(model, None)
         else:
             history = read_history(run.server_state, round)
-            write_record(model, build_record(origin, history, round, describe_tensors(map_tensors(model))))
+            write_record(model, build_record(origin, history, round, describe_stored_tensors(model)))
 
 
 def read_model_record(run: RunDirectory) -> Record | None:

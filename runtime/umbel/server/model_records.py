@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel.common.silo_rows import SiloRow
-from umbel.provenance.digest import describe_tensors, map_tensors
+from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import Origin, write_origin
 from umbel.provenance.record import build_record, narrow_record, read_history
 from umbel.provenance.record_file import Record, encode_record, name_record
@@ -61,7 +61,7 @@ class ModelRecords:
         self._origin = replace(self._with_ending(ended), edits=edits)
         self.save()
         try:
-            tensors = await asyncio.to_thread(lambda: describe_tensors(map_tensors(model)))
+            tensors = await asyncio.to_thread(describe_stored_tensors, model)
         except (OSError, ValueError):
             self._log("record_failed", reason="the final model cannot be read")
             return

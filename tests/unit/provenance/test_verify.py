@@ -13,7 +13,7 @@ import pytest
 from safetensors.numpy import save_file
 
 from umbel.cli.main import run
-from umbel.provenance.digest import digest_tensors
+from umbel.provenance.digest import READ_BYTES, describe_stored_tensors, digest_tensors
 
 SHARED = {"w": np.array([[1, 2]], np.float32), "b": np.array(3, np.int64)}
 # Written out by hand, because other programs must be able to compute the same.
@@ -40,6 +40,17 @@ def verify(folder: Path, arrays: dict[str, Any] | bytes, record: bytes | None = 
 
 def test_the_digest_is_the_documented_one() -> None:
     assert digest_tensors(SHARED) == DIGEST
+
+
+@pytest.mark.parametrize("size", [0, READ_BYTES, 2 * READ_BYTES + 1])
+def test_a_file_that_is_read_in_pieces_has_the_documented_digest(tmp_path: Path, size: int) -> None:
+    values = np.random.default_rng(0).integers(0, 256, size, np.uint8)
+    save_file({"a": values, **SHARED, "z": np.array([7], np.uint8)}, tmp_path / "m.safetensors", {"round": "7"})
+    hashed = b'["a","U8",[%d]]\n' % size + values.tobytes() + HASHED + b'["z","U8",[1]]\n\x07'
+    assert describe_stored_tensors(tmp_path / "m.safetensors") == {
+        "digest": f"sha256:{hashlib.sha256(hashed).hexdigest()}",
+        "names": ["a", "b", "w", "z"],
+    }
 
 
 @pytest.mark.parametrize(

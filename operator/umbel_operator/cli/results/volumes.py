@@ -13,7 +13,7 @@ import click
 
 from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
-from umbel.provenance.digest import describe_tensors, map_tensors
+from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.record import build_record, parse_history
 from umbel_operator import names
 from umbel_operator.cli.output import is_special, save_record, writing
@@ -182,7 +182,7 @@ def _write_record(volume: ModelVolume, about: Mapping[str, Any], model: Path) ->
     record = None
     if origin is not None:
         history = parse_history(about["history.jsonl"].splitlines(), about["round"])
-        record = build_record(origin, history, about["round"], describe_tensors(map_tensors(model)))
+        record = build_record(origin, history, about["round"], describe_stored_tensors(model))
     save_record(volume.job, model, record)
 
 
