@@ -119,15 +119,16 @@ def test_a_pods_message_keeps_the_rounds_for_the_audit_record(tmp_path: Path, mo
 
 async def test_a_new_process_whose_import_has_failed_is_not_used_again(tmp_path: Path) -> None:
     process = Process(setup(tmp_path))
-    code = UserCode(process, tmp_path)
+    server = FakeServer({"w": np.zeros(1, np.float32)})
+    code = UserCode(process, tmp_path, shares_exceptions=True)
     try:
-        await code.join(FakeServer({"w": np.zeros(1, np.float32)}).welcome().welcome)
+        await code.join(server.welcome().welcome)
         process.kill()
         (tmp_path / "study.py").write_text("raise OSError('the share is not mounted')")
         with pytest.raises(CodeFault):
             await code.count()
-        (tmp_path / "study.py").write_text(SOURCE.replace("else 20", "else 300"))
-        await code.count()
+        (tmp_path / "study.py").write_text(SOURCE)
+        decline = await code.perform(RunningTask(server.task(1).task, deadline=0))
     finally:
         await code.close()
-    assert code.examples == 300
+    assert failures.from_message(decline.failure) == Failure("Code", "KeyError in study.py, line 9"), "`fit` was called"
