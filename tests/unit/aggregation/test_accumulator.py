@@ -79,7 +79,7 @@ folds = st.lists(st.builds(Term, updates(), weights(), st.floats(-1, 1)), min_si
 
 @given(folds, st.randoms(use_true_random=False), st.floats(1, 100))
 def test_no_order_changes_a_bit(folded: list[Term], random: Any, headroom: float) -> None:
-    bound = sum(weight for _, weight, _ in folded) * headroom
+    bound = sum(term.weight for term in folded) * headroom
     first = to_bytes(summed(folded, bound))
     random.shuffle(folded)
     assert to_bytes(summed(folded, bound)) == first
@@ -99,7 +99,7 @@ def test_no_order_changes_a_bit_if_one_member_has_nearly_all_the_weight() -> Non
 
 @given(folds)
 def test_the_error_of_the_mean_is_at_most_one_rounding_step(folded: list[Term]) -> None:
-    bound = sum(weight for _, weight, _ in folded)
+    bound = sum(term.weight for term in folded)
     means = summed(folded, bound)
     for name, limit in {"weight": MAX_ABS, "scale": MAX_ABS, "mean": 1e6, "count": 1e12}.items():
         trained = name in ("weight", "scale")
@@ -107,7 +107,7 @@ def test_the_error_of_the_mean_is_at_most_one_rounding_step(folded: list[Term]) 
         for buffer, weight, scale in folded:
             for i, value in enumerate(LAYOUT.views(buffer)[name].tolist()):
                 total[i] += Fraction(value) * Fraction(weight) * Fraction(scale if trained else 1.0)
-        exact = [float(t / sum((Fraction(w) for _, w, _ in folded), Fraction())) for t in total]
+        exact = [float(t / sum((Fraction(term.weight) for term in folded), Fraction())) for t in total]
         step = 2.0**-50 if trained else 2.0**-35  # for buffers, weights that are no integers are rounded
         np.testing.assert_allclose(means[name], exact, rtol=0, atol=(len(folded) + 2) * limit * step)
 
@@ -148,9 +148,9 @@ def test_scale_is_for_trained_components_only() -> None:
 
 @given(folds, folds)
 def test_reused_memory_gives_the_same_sum(before: list[Term], folded: list[Term]) -> None:
-    bound = sum(weight for _, weight, _ in folded)
+    bound = sum(term.weight for term in folded)
     used = Accumulator(LAYOUT)
-    summed(before, sum(weight for _, weight, _ in before), into=used)
+    summed(before, sum(term.weight for term in before), into=used)
     assert to_bytes(summed(folded, bound, into=used)) == to_bytes(summed(folded, bound))
 
 

@@ -167,7 +167,8 @@ def test_no_value_is_released_below_a_floor_or_outside_its_range(reports: list[R
         assert name in RANGES
         assert len(behind) >= 3
         assert sum(behind) >= 11
-        assert RANGES[name][0] <= value <= RANGES[name][1]
+        low, high = RANGES[name]
+        assert low <= value <= high
     counted = [n for n, _ in reports if n >= 1]
     assert released.examples == (sum(counted) if len(counted) >= 3 and sum(counted) >= 11 else None)
 

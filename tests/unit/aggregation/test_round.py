@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
@@ -16,9 +16,15 @@ from umbel.aggregation.strategy import StrategyError
 from umbel.algorithms import create
 
 
-def snapshot_sums(server: Server) -> tuple[list[bytes], float, int]:
+class Snapshot(NamedTuple):
+    sums: list[bytes]
+    weight: float
+    members: int
+
+
+def snapshot_sums(server: Server) -> Snapshot:
     accumulator = server.aggregation.accumulator
-    return [total.tobytes() for total in accumulator._sums.values()], accumulator.weight, accumulator.members
+    return Snapshot([total.tobytes() for total in accumulator._sums.values()], accumulator.weight, accumulator.members)
 
 
 REFUSED = {
@@ -94,7 +100,9 @@ def test_a_round_without_updates_leaves_the_model_unchanged() -> None:
 def test_the_outcome_describes_the_folded_updates() -> None:
     server = Server(built_in("FedAvg"), {"w": np.zeros(2)})
     outcome = server.round([Sent({"w": np.array([0.6, 0.8])}, examples=n) for n in (3, 4, 5)])
-    assert (outcome.finite, outcome.members, outcome.examples) == (True, 3, 12)
+    assert outcome.finite is True
+    assert outcome.members == 3
+    assert outcome.examples == 12
     assert outcome.update_norm == pytest.approx(1.0, abs=1e-12)
 
 
