@@ -37,6 +37,11 @@ def step(own_loader=False, own_noise=False, max_grad_norm=3.0, **options):
     return {"noise": model.weight.flatten().tolist(), "rows": rows.tolist(), "told": list(told)}
 
 
+def draw_after_seeding():
+    torch.manual_seed(0)
+    return torch.rand(3).tolist()
+
+
 found = {
     "plain": [step() for _ in range(2)],
     "seeded generator": [step(noise_generator=torch.Generator().manual_seed(1)) for _ in range(2)],
@@ -44,7 +49,7 @@ found = {
     "ghost": [step(grad_sample_mode="ghost") for _ in range(2)],
     "own loader": [step(own_loader=True) for _ in range(2)],
     "own noise": [step(own_noise=True) for _ in range(2)],
-    "others": [(torch.manual_seed(0), torch.rand(3).tolist())[1] for _ in range(2)],
+    "others": [draw_after_seeding() for _ in range(2)],
     "simulated": [simulation_warnings(sys.path[0]), simulation_warnings("/elsewhere")],
 }
 print(json.dumps(found))

@@ -113,7 +113,9 @@ def test_a_privacy_file_has_the_field_that_stops_an_older_client_only_where_need
     assert ("declared_loss" in json.loads(file.read_text())) == named
     if unit != "Member":
         told = example_dp.dp_sgd(Protection(file, "s0", tmp_path).noise, RANGES)
-        assert (told.declared_loss, told.persons, told.metrics) == (named, unit == "Person", RANGES)
+        assert told.declared_loss == named
+        assert told.persons == (unit == "Person")
+        assert told.metrics == RANGES
 
 
 def test_without_training_only_an_adapter_may_promise_to_protect_persons():

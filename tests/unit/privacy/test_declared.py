@@ -123,7 +123,9 @@ def test_a_cut_round_is_partial_and_has_the_noise_of_the_whole():
     silo.fit(limits=limits)
     whole = silo.terms.noise_multiplier
     silo.fit(limits=limits, cut_at=2)
-    assert (silo.progress.done, silo.progress.planned, silo.terms.noise_multiplier) == (2, 7, whole)
+    assert silo.progress.done == 2
+    assert silo.progress.planned == 7
+    assert silo.terms.noise_multiplier == whole
 
 
 def test_without_differential_privacy_nothing_is_clipped():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -36,7 +37,9 @@ class Sequences(nn.Module):
 
 
 def packed(layer, x):
-    return layer(pack_padded_sequence(x, 1 + (x[:, 0] > 0).sum(1), batch_first=True, enforce_sorted=False))[1][0]
+    lengths = 1 + (x[:, 0] > 0).sum(1)
+    _, final_states = layer(pack_padded_sequence(x, lengths, batch_first=True, enforce_sorted=False))
+    return final_states[0]
 
 
 def attention():
@@ -134,6 +137,11 @@ CASES = {
 }
 
 
+class Step(NamedTuple):
+    gradient_sum: np.ndarray
+    module: nn.Module
+
+
 def summed(rows, model=network, loss=classifying, collate_fn=None, persons=None):
     """Returns the sum of one step on all rows, without noise, and the module as it was before."""
     loader = DataLoader(rows, 100, collate_fn=collate_fn)
@@ -143,7 +151,7 @@ def summed(rows, model=network, loss=classifying, collate_fn=None, persons=None)
     trained = [name for name, parameter in module.named_parameters() if parameter.requires_grad]
     assert all(np.array_equal(after[name], silo.model[name]) for name in silo.model.keys() - trained)
     change = np.concatenate([(silo.model[name] - after[name]).ravel() for name in trained])
-    return change * silo.app.num_examples(silo.context()), module
+    return Step(change * silo.app.num_examples(silo.context()), module)
 
 
 def clipped(module, loss, batches):
@@ -167,7 +175,7 @@ def test_a_step_is_the_sum_of_clipped_gradients_and_neighbors_differ_by_the_boun
     np.testing.assert_allclose(whole, expected, atol=0.02 if "bfloat16" in case else 2e-5)
     added, removed, changed = [*ROWS, OUTLIER], ROWS[1:], [OUTLIER, *ROWS[1:]]
     for neighbor, bound in ((added, CLIP), (removed, CLIP), (changed, 2 * CLIP)):
-        assert np.linalg.norm(summed(neighbor, **given)[0] - whole) <= bound * 1.001
+        assert np.linalg.norm(summed(neighbor, **given).gradient_sum - whole) <= bound * 1.001
 
 
 @pytest.mark.parametrize(
@@ -224,17 +232,19 @@ def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
     monkeypatch.setattr(clipping.ClippedGradients, "_add_clipped", noting)
     whole, _ = summed(ROWS, Words)
     monkeypatch.setattr(clipping, "MAX_ACTIVATIONS", 4000)
-    np.testing.assert_allclose(summed(ROWS, Words)[0], whole, atol=2e-5)
-    assert sizes[0] == sum(sizes[1:]) == len(ROWS) > 2 * max(sizes[1:]) - 1 > 2
+    np.testing.assert_allclose(summed(ROWS, Words).gradient_sum, whole, atol=2e-5)
+    whole_size, *part_sizes = sizes
+    assert whole_size == sum(part_sizes) == len(ROWS)
+    assert 2 <= max(part_sizes) <= len(ROWS) / 2
 
 
 @pytest.mark.parametrize("at_once", [2, 256])
 def test_a_person_is_clipped_as_a_whole(at_once, monkeypatch):
     monkeypatch.setattr(clipping, "MAX_UNITS", at_once)
     rows = [(*row, name) for row, name in zip(ROWS, "abacbaad", strict=True)]
-    whole, module = summed(rows, persons=lambda dataset: [row[2] for row in dataset])
-    by_person = [list(DataLoader([row for row in rows if row[2] == name])) for name in "abcd"]
+    whole, module = summed(rows, persons=lambda dataset: [person for _, _, person in dataset])
+    by_person = [list(DataLoader([(x, y, person) for x, y, person in rows if person == name])) for name in "abcd"]
     np.testing.assert_allclose(whole, sum(clipped(module, classifying, it) for it in by_person), atol=2e-5)
     numbered = [(x, y, ord(name)) for x, y, name in rows] + [(*OUTLIER, 0)] * 30
-    with_more, _ = summed(numbered, persons=lambda dataset: torch.tensor([row[2] for row in dataset]))
+    with_more, _ = summed(numbered, persons=lambda dataset: torch.tensor([person for _, _, person in dataset]))
     assert np.linalg.norm(with_more - whole) == pytest.approx(CLIP, rel=1e-3)

@@ -47,7 +47,8 @@ class Recurrent(nn.Module):
         self.lstm = DPLSTM(2, 3, batch_first=True)
 
     def forward(self, x):
-        return self.lstm(x.view(-1, 3, 2))[0][:, -1]
+        outputs, _ = self.lstm(x.view(-1, 3, 2))
+        return outputs[:, -1]
 
 
 class Packed(nn.Module):
@@ -58,7 +59,9 @@ class Packed(nn.Module):
     def forward(self, x):
         lengths = 1 + (x[:, :2] > 0).sum(1)
         packed = pack_padded_sequence(x.view(-1, 3, 2), lengths, batch_first=True, enforce_sorted=False)
-        return self.head(pad_packed_sequence(self.lstm(packed)[0], batch_first=True)[0].sum(1))
+        packed_outputs, _ = self.lstm(packed)
+        outputs, _ = pad_packed_sequence(packed_outputs, batch_first=True)
+        return self.head(outputs.sum(1))
 
 
 class Bags(nn.Module):
@@ -69,7 +72,7 @@ class Bags(nn.Module):
         self.bags = nn.EmbeddingBag(6, 3, mode="sum")
 
     def forward(self, x):
-        lengths = 1 + (x[:, 0] > 0)
+        lengths = torch.where(x[:, 0] > 0, 2, 1)
         words = torch.cat([row.argsort()[:length] for row, length in zip(x, lengths, strict=True)])
         return self.bags(words, lengths.cumsum(0) - lengths)
 
@@ -170,7 +173,12 @@ def test_a_script_equals_dp_sgd_by_hand(case, monkeypatch):
     monkeypatch.setattr(gradients, "ROWS_AT_ONCE", 5)
     given, seen = dict(CASES[case]), []
     factory, data, local = given.pop("model", network), given.pop("data", DATA), given.pop("local", ())
-    loader = DataLoader(data, 12, shuffle=True, collate_fn=lambda rows: seen.append(rows) or default_collate(rows))
+
+    def record_and_collate(rows):
+        seen.append(rows)
+        return default_collate(rows)
+
+    loader = DataLoader(data, 12, shuffle=True, collate_fn=record_and_collate)
     train = accumulating if "every" in given else script(**{key: given[key] for key in given.keys() - {"mu"}})
     silo = Silo(train, factory, loader, local, strategy_parameters={"mu": given.get("mu", 0.0)})
     trained, start = silo.fit(clip=CLIP), factory()
@@ -197,7 +205,12 @@ def counting(data, batch_size, size=1, **loading):
 
 def test_a_large_batch_is_built_in_parts_and_neighbors_differ_by_the_clip(monkeypatch):
     sizes, sampler = [], gradients.SAMPLERS[nn.Linear]
-    monkeypatch.setitem(gradients.SAMPLERS, nn.Linear, lambda *given: sizes.append(len(given[2])) or sampler(*given))
+
+    def record_size(layer, activations, backprops):
+        sizes.append(len(backprops))
+        return sampler(layer, activations, backprops)
+
+    monkeypatch.setitem(gradients.SAMPLERS, nn.Linear, record_size)
     rows = torch.randn(100, 4, generator=torch.Generator().manual_seed(0))
     rows[70] *= 1000
     whole, without = (counting(data, 100, 4).fit()["weight"] for data in (rows, torch.cat([rows[:70], rows[71:]])))
@@ -293,7 +306,9 @@ def test_a_cut_round_has_the_noise_of_the_whole():
     silo.fit(limits=limits)
     whole = silo.terms.noise_multiplier
     silo.fit(limits=limits, cut_at=2)
-    assert (silo.progress.done, silo.progress.partial, silo.terms.noise_multiplier) == (2, True, whole)
+    assert silo.progress.done == 2
+    assert silo.progress.partial is True
+    assert silo.terms.noise_multiplier == whole
 
 
 def test_the_noise_of_the_golden_value():

@@ -63,10 +63,8 @@ def test_the_accuracy_is_the_share_of_right_examples_and_one_row_moves_it_by_one
         y = torch.cat([Y[:-1], torch.tensor([label])])
         evaluation = measured(evaluate, held_out(X, y))
         plain = measured(by_batches, [(X, y)], private=False)
-        assert (evaluation.num_examples, evaluation.metrics["accuracy"]) == (
-            33,
-            pytest.approx(plain.metrics["accuracy"]),
-        )
+        assert evaluation.num_examples == 33
+        assert evaluation.metrics["accuracy"] == pytest.approx(plain.metrics["accuracy"])
         found.append(evaluation.metrics["accuracy"])
     assert max(found) - min(found) == pytest.approx(1 / 33)
 

@@ -162,7 +162,7 @@ def test_reentrant_checkpointing_gives_the_same_step(first):
         hidden = checkpoint(model[first:2], model[:first](batch[0].clone().requires_grad_()), use_reentrant=True)
         return cross_entropy(model[2](hidden), batch[1])
 
-    np.testing.assert_allclose(summed(ROWS, loss=checkpointed)[0], summed(ROWS)[0], atol=2e-5)
+    np.testing.assert_allclose(summed(ROWS, loss=checkpointed).gradient_sum, summed(ROWS).gradient_sum, atol=2e-5)
 
 
 def test_a_hook_that_could_step_on_one_example_is_refused():

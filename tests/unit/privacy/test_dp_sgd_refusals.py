@@ -81,7 +81,8 @@ def learned_scale(model, batches):
 
 def peeks(model, batches):
     script()(model, batches)
-    model[0].bias.data += batches.dataset[0][0][:4]
+    features, _ = batches.dataset[0]
+    model[0].bias.data += features[:4]
 
 
 def forgives(model, batches):

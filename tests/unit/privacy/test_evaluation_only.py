@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -63,11 +64,16 @@ def keras_client(held_out):
     return umbel.keras.federate(model, unused, evaluate, lambda: (held_out, held_out))
 
 
-def measured(app: umbel.Client) -> tuple[int, float]:
+class Score(NamedTuple):
+    examples: int
+    accuracy: float
+
+
+def measured(app: umbel.Client) -> Score:
     """Evaluates the initial model, which predicts 0 for every row."""
     context = umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance(2, 1)], metrics={"accuracy": (0, 1)}))
     found = app.evaluate(app.initial(context), context)
-    return found.num_examples, found.metrics["accuracy"]
+    return Score(found.num_examples, found.metrics["accuracy"])
 
 
 @pytest.mark.parametrize(
@@ -79,8 +85,9 @@ def measured(app: umbel.Client) -> tuple[int, float]:
 )
 @pytest.mark.filterwarnings("default")  # Keras uses what NumPy has deprecated
 def test_one_row_moves_the_accuracy_by_one_over_their_number(client, form: str) -> None:
-    found = [measured(client(FORMS[form](np.array([0] * 20 + [last])))) for last in (0, 1)]
-    assert found == [(21, 1), (21, pytest.approx(20 / 21))]
+    all_right, one_wrong = (measured(client(FORMS[form](np.array([0] * 20 + [last])))) for last in (0, 1))
+    assert all_right == Score(examples=21, accuracy=1)
+    assert one_wrong == Score(examples=21, accuracy=pytest.approx(20 / 21))
 
 
 def test_a_metric_that_fails_on_one_example_gets_the_reason() -> None:
@@ -173,7 +180,7 @@ def trainer_client(folder: Path, held_out, **arguments):
 @pytest.mark.filterwarnings("default")
 def test_a_trainer_of_hugging_face_evaluates_each_held_out_row(tmp_path: Path, capsys) -> None:
     app = trainer_client(tmp_path, [{"labels": label} for label in [0] * 10 + [1]])
-    assert measured(app) == (11, pytest.approx(10 / 11))
+    assert measured(app) == Score(examples=11, accuracy=pytest.approx(10 / 11))
     assert "accuracy" not in capsys.readouterr().out, "no callback gets the result of one example"
 
 

@@ -125,7 +125,8 @@ def test_a_job_whose_budget_is_spent_ends_with_its_last_model(tmp_path: Path) ->
             return (round_ != 2 or failures == 2) and await super().checkpoint(round_, state)
 
     (played := Unlucky(Private(), tmp_path)).run()
-    assert (played.end.outcome, played.end.reason, len(played.rounds)) == ("Complete", "BudgetSpent", 3)
+    assert (played.end.outcome, played.end.reason) == ("Complete", "BudgetSpent")
+    assert len(played.rounds) == 3
     assert played.core.engine.view(0).epsilon == pytest.approx(8)
 
 
