@@ -66,7 +66,9 @@ def test_a_member_that_reconnects_in_time_gets_the_same_task_again(play: Play) -
     play.leave("s3")
     play.wait(10)
     task = only(play.join("s3"), do.SendTask)
-    assert (task.silo, task.session, task.round, task.attempt) == ("s3", play.sessions["s3"], 1, 1)
+    assert task.silo == "s3"
+    assert task.session == play.sessions["s3"]
+    assert task.round == task.attempt == 1
     assert task.seconds_left == 90
     play.updates("s0", "s1", "s2")
     assert of(play.wait(30), do.Commit) == [], "it is awaited again"
@@ -91,7 +93,10 @@ def test_members_that_still_train_get_one_wrap_up_before_the_deadline(play: Play
     play.decline("s1")
     assert of(play.wait(89), do.SendWrapUp) == []
     notices = of(play.wait(1), do.SendWrapUp)
-    assert {(n.silo, n.round, n.attempt, n.seconds_left) for n in notices} == {("s2", 1, 1, 10.0), ("s3", 1, 1, 10.0)}
+    assert {notice.silo for notice in notices} == {"s2", "s3"}
+    for notice in notices:
+        assert notice.round == notice.attempt == 1
+        assert notice.seconds_left == 10.0
     assert of(play.wait(5), do.SendWrapUp) == []
 
 

@@ -33,7 +33,10 @@ def test_every_connected_member_evaluates_the_new_model() -> None:
     )
     tasks = of(actions, do.SendTask)
     assert {t.silo for t in tasks} == {"s1", "s2", "s3", "s4"}
-    assert {(t.round, t.evaluation, t.seconds_left) for t in tasks} == {(1, True, 120.0)}
+    for task in tasks:
+        assert task.evaluation is True
+        assert task.round == 1
+        assert task.seconds_left == 120.0
 
 
 def test_an_evaluation_closes_when_each_member_has_answered_or_declined_or_is_gone() -> None:
@@ -67,7 +70,9 @@ def test_a_member_that_reconnects_in_time_evaluates() -> None:
     play.leave("s0")
     play.wait(5)
     task = only(play.join("s0"), do.SendTask)
-    assert (task.evaluation, task.round, task.seconds_left) == (True, 1, 115.0)
+    assert task.evaluation is True
+    assert task.round == 1
+    assert task.seconds_left == 115.0
 
 
 def test_a_member_that_connects_during_an_evaluation_is_not_asked() -> None:

@@ -51,9 +51,11 @@ def test_only_present_clients_are_selected() -> None:
 def test_nobody_is_selected_again_before_it_has_rested() -> None:
     clock = Clock()
     members = population(100, clock, [], rest=HOUR)
-    cohorts = [chosen(members, 40, round) for round in (1, 2)]
-    assert not cohorts[0] & cohorts[1]
-    assert members.available_totals()[0] == 20
-    assert chosen(members, 40, 3) == set(range(100)) - cohorts[0] - cohorts[1], "these are all that are left"
+    first, second = (chosen(members, 40, round) for round in (1, 2))
+    assert not first & second
+    available, _ = members.available_totals()
+    assert available == 20
+    assert chosen(members, 40, 3) == set(range(100)) - first - second, "these are all that are left"
     clock.now = HOUR
-    assert members.available_totals()[0] == 100
+    available, _ = members.available_totals()
+    assert available == 100
