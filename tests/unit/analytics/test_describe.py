@@ -73,7 +73,8 @@ def test_hard_numbers(tmp_path):
         assert_summarises(columns[name]["all"], table[name])
     for name, value in (("constant", 0.1), ("nothing", 0)):
         summary = columns[name]["all"]
-        assert (summary["mean"], summary["std"], summary["percentiles"][0]["value"]) == (value, 0, value)
+        assert summary["mean"] == summary["percentiles"][0]["value"] == value
+        assert summary["std"] == 0
     for name in ("zeros", "age"):
         assert [it["value"] for it in columns[name]["all"]["percentiles"]] == list(
             table[name].quantile([0.05, 0.25, 0.5, 0.75, 0.95])
@@ -127,9 +128,14 @@ def test_floors_hold_for_each_column(tmp_path):
     table.loc[table.silo > 2007, "body_mass_g"] = np.nan
     result, columns = describe(tmp_path, table, columns=["bill_depth_mm", "body_mass_g"], correlations=True)
     depth, mass = columns.values()
-    assert (result["silos"], depth["silos"], depth["withholding"], depth["all"]["missing"]) == (4, 3, 1, 20)
+    assert result["silos"] == 4
+    assert depth["silos"] == 3
+    assert depth["withholding"] == 1
+    assert depth["all"]["missing"] == 20
     assert_summarises(depth["all"], table.query("silo > 0").bill_depth_mm)
-    assert (mass["silos"], mass["all"], result["correlations"]["values"][0][1]) == (2, None, None)
+    assert mass["silos"] == 2
+    assert mass["all"] is None
+    assert result["correlations"]["values"][0][1] is None
 
 
 def test_cross_table(tmp_path):

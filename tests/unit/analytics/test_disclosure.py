@@ -121,7 +121,7 @@ def test_histograms_and_percentiles_beside_a_few_missing_values(tmp_path, seed):
         reader.read(group & ~present, summary["missing"], total=group is reader.everyone)
         for it in summary.get("histogram", ()):
             reader.read(group & x.between(*ends(it), "left"), it["count"])
-            reader.bound(group & x.between(*ends(it), "left"), LEAST * (it["count"] is None))
+            reader.bound(group & x.between(*ends(it), "left"), LEAST if it["count"] is None else 0)
         for it in summary.get("percentiles", ()):
             (low, high), share = ends(it), int(it["percent"])  # the rank is (rows - 1) * share / 100
             reader.bound(group & x.between(low, high, "left"), LEAST)

@@ -99,7 +99,9 @@ def test_a_spline_spans_the_natural_cubic_splines(tmp_path, table):
 
 def test_a_response_with_levels_is_binomial(tmp_path, table):
     result = fit(tmp_path, table, formula="sex ~ body_mass_g")
-    assert (result["family"], result["event"], result["dropped"]) == ("Binomial", "male", 11)
+    assert result["family"] == "Binomial"
+    assert result["event"] == "male"
+    assert result["dropped"] == 11
     assert_equal(result, pooled("male ~ body_mass_g", table, "Binomial"))
 
 
@@ -133,7 +135,9 @@ def test_adjustment_leaves_out_a_silo_with_one_outcome(tmp_path, table):
 def test_rows_do_not_give_away_a_few_missing_values(tmp_path, table):
     steps = {"describe": {"columns": ["body_mass_g"]}}, {"glm": {"formula": "body_mass_g ~ species"}}
     described, model = analyse(tmp_path, table, COLUMNS, *steps)["steps"]
-    assert (described["rows"], model["rows"], model["rowsAtLeast"]) == (344, None, 334)
+    assert described["rows"] == 344
+    assert model["rows"] is None
+    assert model["rowsAtLeast"] == 334
 
 
 @pytest.mark.parametrize(

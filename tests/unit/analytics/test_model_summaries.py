@@ -50,13 +50,15 @@ def test_more_groups_get_the_largest_difference_and_an_empty_one_does_not_count(
     step = {"by": "stage", "columns": ["cost", "stage", "one"]}
     steps = {"describe": step | {"tests": True}}, {"describe": step}
     tested, plain = (own["columns"] for own in analyse(tmp_path, table.assign(one=1), columns, *steps)["steps"])
+    cost, _, constant = tested
     expected = anova_oneway(table.cost, table.stage)
-    np.testing.assert_allclose([tested[0]["test"][key] for key in ("statistic", "p")], [*expected][:2])
+    np.testing.assert_allclose(cost["test"]["statistic"], expected.statistic)
+    np.testing.assert_allclose(cost["test"]["p"], expected.pvalue)
     pairs = itertools.combinations((costs for _, costs in table.groupby("stage").cost), 2)
     largest = max(abs(a.mean() - b.mean()) / np.sqrt((a.var() + b.var()) / 2) for a, b in pairs)
     assert [column["smd"] for column in plain] == [pytest.approx(largest), None, 0]
     assert "test" not in plain[0]
-    assert tested[2]["test"] is None
+    assert constant["test"] is None
 
 
 def test_no_comparison_uses_a_suppressed_number(tmp_path):
@@ -121,10 +123,13 @@ def test_a_spline_is_shown_by_its_effects_and_tests(tmp_path):
     result = analyse(tmp_path, table, COHORT, *steps)
     natural = "cr(age, knots=[55, 65], lower_bound=45, upper_bound=75)"  # its coefficients are the values at the knots
     expected = smf.logit(f"treated ~ 0 + {natural} + w", table).fit(disp=0)
-    contrasts, found = np.eye(5)[[0, 2, 3]] - np.eye(5)[1], frames(result)
+    at_45, at_55, at_65, at_75, _ = np.eye(5)  # each selects one coefficient; the last is that of w
+    contrasts = np.array([at_45, at_65, at_75]) - at_55
+    curvature = np.diff([at_45, at_55, at_65, at_75], 2, axis=0)
+    found = frames(result)
     effects = expected.t_test(contrasts)
     np.testing.assert_allclose(found["glm.splines"][["estimate", "standardError"]].T, [effects.effect, effects.sd])
-    tests = [expected.wald_test(lines, scalar=True).pvalue for lines in (contrasts, np.diff(np.eye(5)[:4], 2, axis=0))]
+    tests = [expected.wald_test(lines, scalar=True).pvalue for lines in (contrasts, curvature)]
     np.testing.assert_allclose(found["glm.jointTests"].p, tests, rtol=1e-6)
     assert "glm2.splines" not in found
     assert re.search(rf"age: 75 vs 55 .* {np.exp(effects.effect[2]):.2f} \(", text(result))

@@ -245,14 +245,15 @@ def test_bmt(tmp_path):
     [joint] = paper.table("2-*-joint-wald-tests")
     assert_within_bound(joint, "p", 0.01232)
     assert float(joint["chi-squared at least"]) <= stats.chi2.isf(0.01232, 2)
-    assert result["steps"][1]["logRank"]["p"] < 0.01
+    _, survival, _ = result["steps"]
+    assert survival["logRank"]["p"] < 0.01
 
     at_times = [row for row in paper.table("*-survival-at-fixed-times") if row["at risk"]]
     for row, exact in zip(at_times, [54.9, 35.3, 77.8, 61.1, 37.8, 24.4], strict=True):
         assert_within_bound(row, "survival (95% CI)", exact)
         _, low, high = numbers_in(row["survival (95% CI)"])
         assert low < exact < high
-    for curve in result["steps"][1]["curves"]:
+    for curve in survival["curves"]:
         median = curve["median"] or math.inf
         assert not any((point["time"] - median) * (point["survival"] - 0.5) > 0 for point in curve["points"])
 
@@ -382,7 +383,10 @@ def test_a_column_named_intercept_does_not_reveal_a_hidden_intercept(tmp_path):
     table.loc[table.query("arm == 'control' and died == 1").index[5:], "died"] = 0
     columns = {"arm": {"levels": ["control", "treated"]}, "died": BINARY, "Intercept": {}}
     [step] = rounded(tmp_path, table, columns, {"glm": {"formula": "died ~ arm + Intercept"}})["steps"]
-    assert [row["estimate"] is None for row in step["coefficients"]] == [True, True, False]
+    intercept, arm, column_named_intercept = step["coefficients"]
+    assert intercept["estimate"] is None
+    assert arm["estimate"] is None
+    assert column_named_intercept["estimate"] is not None
 
 
 @pytest.mark.parametrize(

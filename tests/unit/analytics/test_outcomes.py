@@ -50,7 +50,9 @@ def test_a_small_silo_sits_a_model_out(rows: int, left_out: int | None, words: s
     result = analyse(tmp_path, table, PENGUINS, {"glm": {"formula": FORMULA}})
     (model,), expected = result["steps"], smf.ols(FORMULA, table.query("silo > 0")).fit().params
     assert {it["term"]: it["estimate"] for it in model["coefficients"]} == pytest.approx(dict(expected), rel=1e-5)
-    assert (model["silos"], model["rows"], model["leftOut"]) == (3, 333 - rows, left_out)
+    assert model["silos"] == 3
+    assert model["rows"] == 333 - rows
+    assert model["leftOut"] == left_out
     assert f"The other had fewer than 24 usable rows. That leaves out {words} rows." in said(result)
     assert f"sums of 3 of the job&#x27;s 4 silos, with {333 - rows} rows." in page("job", result)
 
@@ -66,7 +68,11 @@ def test_every_kind_of_step_counts_the_rows_left_out(tmp_path) -> None:
     result = analyse(
         tmp_path, table, PENGUINS | {"seen": {}}, *steps, table={"allowTrees": True}, settings={"minSiloRows": 11}
     )
-    assert [(it["silos"], it["rows"], it["leftOut"]) for it in result["steps"]] == [(3, 316, 17)] * 3
+    assert len(result["steps"]) == 3
+    for step in result["steps"]:
+        assert step["silos"] == 3
+        assert step["rows"] == 316
+        assert step["leftOut"] == 17
 
 
 def test_the_rows_left_out_do_not_give_away_a_few_dropped_ones(tmp_path) -> None:
@@ -75,7 +81,9 @@ def test_the_rows_left_out_do_not_give_away_a_few_dropped_ones(tmp_path) -> None
     steps = {"describe": {"columns": ["species"]}}, {"glm": {"formula": FORMULA}}
     described, model = analyse(tmp_path, table, PENGUINS, *steps)["steps"]
     assert (described["rows"], model["rows"]) == (344, 320)
-    assert (model["dropped"], model["leftOut"], model["leftOutAtLeast"]) == (None, None, 11)
+    assert model["dropped"] is None
+    assert model["leftOut"] is None
+    assert model["leftOutAtLeast"] == 11
 
 
 def test_a_result_says_that_silos_without_the_questions_could_not_check_it(tmp_path) -> None:

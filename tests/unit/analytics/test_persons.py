@@ -66,7 +66,9 @@ def test_clustered_errors_equal_statsmodels(tmp_path, response, family, own_inte
     fit = model.fit(cov_type="cluster", cov_kwds={"groups": pd.factorize(table.id)[0]}, tol=1e-12)
     for row in found["coefficients"]:
         assert (row["estimate"], row["standardError"]) == pytest.approx((fit.params[row["term"]], fit.bse[row["term"]]))
-    assert (found["rows"], found["persons"], found["clustered"]) == (600, 150, True)
+    assert found["rows"] == 600
+    assert found["persons"] == 150
+    assert found["clustered"] is True
     assert "aic" not in found
 
 
@@ -92,17 +94,19 @@ def test_one_patient_with_many_visits_is_no_group(tmp_path):
         {"survival": {"time": "days", "event": "ill", "by": "kind"}},
     ]
     by_rows, by_persons = (rounded(tmp_path, table, COLUMNS, *steps, person=person) for person in (None, "id"))
+    rare = COLUMNS["kind"]["levels"].index("rare")
     for result, is_hidden in (by_rows, False), (by_persons, True):
         described, model, curves = result["steps"]
-        of_third_group = {
-            "rows": described["groups"][2]["rows"],
-            "mean": described["columns"][1]["groups"][2].get("mean"),
-            "first cell": described["crosstabs"][0]["counts"][2][0],
-            "second cell": described["crosstabs"][0]["counts"][2][1],
-            "coefficient": model["coefficients"][2]["estimate"],
-            "curve": curves["curves"][2]["rows"],
+        healthy, ill, _missing = described["crosstabs"][0]["counts"][rare]
+        of_rare_group = {
+            "rows": described["groups"][rare]["rows"],
+            "mean": described["columns"][1]["groups"][rare].get("mean"),
+            "healthy": healthy,
+            "ill": ill,
+            "coefficient": model["coefficients"][rare]["estimate"],
+            "curve": curves["curves"][rare]["rows"],
         }
-        for name, value in of_third_group.items():
+        for name, value in of_rare_group.items():
             assert (value is None) == is_hidden, name
     assert "mean" not in by_persons["steps"][0]["columns"][1]["all"], "that patient would dominate it"
     assert "Rows were counted, and not persons" in " ".join(text(by_rows).split())
@@ -140,8 +144,9 @@ def test_a_silo_needs_enough_persons(tmp_path):
     table = pd.concat([visits(), visits(3, 20).assign(silo=3)])
     steps = {"describe": {"correlations": True}}, {"glm": {"formula": "y ~ x"}}
     steps += ({"survival": {"time": "days", "event": "ill", "formula": "x"}},)
-    found = rounded(tmp_path, table, COLUMNS, *steps, person="id")["steps"]
-    assert [(step["silos"], step["rows"]) for step in (*found, found[2]["cox"])] == [(3, 600)] * 4
+    described, model, survival = rounded(tmp_path, table, COLUMNS, *steps, person="id")["steps"]
+    for step in (described, model, survival, survival["cox"]):
+        assert (step["silos"], step["rows"]) == (3, 600)
 
 
 @pytest.mark.usefixtures("unrounded")

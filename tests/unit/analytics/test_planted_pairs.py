@@ -302,7 +302,9 @@ def test_a_standard_deviation_does_not_give_the_planted_row(tmp_path) -> None:
     plain, root = (it["all"] for it in job(min_examples=1)["steps"][0]["columns"])
     assert 240 * (plain["mean"] - root["mean"] ** 2) - 239 * root["std"] ** 2 == pytest.approx(rows.t @ rows.few)
     result = job()
-    assert ["std" in it["all"] for it in result["steps"][0]["columns"]] == [True, False]
+    plain, root = (it["all"] for it in result["steps"][0]["columns"])
+    assert "std" in plain
+    assert "std" not in root
     assert "the statistics of root" in text(result)
 
 
@@ -332,7 +334,8 @@ def test_leaves_give_the_targets_to_a_reader_who_knows_the_features(tmp_path) ->
                 sums.append(predicted[in_node].sum() + 10 * value * (in_node.sum() + 1))
                 predicted[in_node] += value
     assert min(map(sum, leaves)) >= 11
-    assert (abs(np.linalg.lstsq(np.array(leaves), sums, rcond=1e-9)[0] - rows.y) < 1e-4).mean() > 0.5
+    recovered_targets, *_ = np.linalg.lstsq(np.array(leaves), sums, rcond=1e-9)
+    assert (abs(recovered_targets - rows.y) < 1e-4).mean() > 0.5
 
 
 def test_a_step_with_other_rows_does_not_hide_a_recoding(tmp_path) -> None:

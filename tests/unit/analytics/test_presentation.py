@@ -39,10 +39,12 @@ def test_the_console_has_the_baseline_table(result):
     lines = [re.split(r"\s{3,}", line.strip()) for line in text(result).splitlines()]
     mass = penguins().groupby("species").body_mass_g
     expected = [f"{mean:.0f} ({deviation:.0f})" for mean, deviation in zip(mass.mean(), mass.std(), strict=True)]
-    assert lines[[line[0] for line in lines].index("Mass <g>") + 1][2:] == expected
+    labels = [line[0] for line in lines]
+    _label, _overall, *by_species = lines[labels.index("Mass <g>") + 1]
+    assert by_species == expected
     assert ["rows", "344", "152", "68", "124"] in lines
     assert ["333 rows, from 3 of 3 silos. 11 further rows were dropped for missing values."] in lines
-    assert ["At least 334 rows"] in [[line[0][:17]] for line in lines]
+    assert any(label.startswith("At least 334 rows") for label in labels)
     assert "* Suppressed: fewer than 11 rows" in text(result)
     assert "Not used, since too few silos have 11 values or more: bill_depth_mm." in text(result)
     assert "\x1b" not in text(result)
@@ -77,7 +79,8 @@ def test_frames(result):
     assert found["describe"].loc[("body_mass_g", "(all)"), "mean"] == pytest.approx(penguins().body_mass_g.mean())
     assert found["describe.levels"].loc[("island", "Chinstrap", "007"), "count"] == 68
     assert found["describe"]["missing"].isna().any()
-    assert found["glm"].loc["island[T.007]", "p"] == result["steps"][1]["coefficients"][2]["p"]
+    island = result["steps"][1]["coefficients"][2]
+    assert found["glm"].loc["island[T.007]", "p"] == island["p"]
     assert found["glm2"].attrs == {"silos": 3, "rows": None, "rowsAtLeast": 334, "dropped": None}
     assert found["describe.correlations"].shape == (5, 5)
     assert list(found["trees.curve"]) == ["train", "heldOut"]
@@ -102,7 +105,8 @@ def test_curves_are_drawn_above_their_numbers_at_risk(tmp_path):
     drawn = figures(page("lung", result))["Survival with 95% confidence bands"]
     for line in drawn.findall("polyline"):
         corners = [corner.split(",") for corner in line.get("points").split()]
-        assert all(one[1] != other[1] for one, other in itertools.pairwise(corners)), "no stretch is known to be flat"
+        heights = [y for _, y in corners]
+        assert all(one != other for one, other in itertools.pairwise(heights)), "no stretch is known to be flat"
     texts = [node.text for node in drawn.findall("text")]
     women = lung().query("sex == 2")
     deaths = women.query("time <= 200").status.sum()

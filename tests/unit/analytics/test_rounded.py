@@ -115,9 +115,11 @@ def test_a_number_with_two_values_is_hidden_like_levels(tmp_path, codes, interce
 
 
 def test_the_notes_explain_a_separated_level_and_a_count_of_ten(tmp_path):
-    table = cohort().assign(died=lambda it: it.died * (it.stage != "III"))
+    table = cohort()
+    table.loc[table.stage == "III", "died"] = 0
     result = rounded(tmp_path, table, COHORT, {"glm": {"formula": "died ~ stage", "family": "Binomial"}})
-    assert result["steps"][0]["coefficients"][2]["estimate"] is None
+    _, _, stage_iii = result["steps"][0]["coefficients"]
+    assert stage_iii["estimate"] is None
     assert "separation by a level" in text(result)
     assert "A count that is shown as 10 is at least 11." in " ".join(text(result).split())
 
@@ -141,7 +143,9 @@ def test_later_steps_predict_from_the_exact_model(tmp_path):
 
 
 def test_the_last_day_of_a_fixed_follow_up_has_an_estimate(tmp_path):
-    table = cohort().assign(died=lambda it: it.died * (it.days <= 91), days=lambda it: np.ceil(it.days).clip(0, 91))
+    table = cohort()
+    table.loc[table.days > 91, "died"] = 0
+    table["days"] = np.ceil(table.days).clip(0, 91)
     step = {"survival": {"time": "days", "event": "died", "resolution": 1}}
     last = rounded(tmp_path, table, COHORT, step)["steps"][0]["curves"][0]["times"][-1]
     assert (last["time"], last["survival"]) == (91, pytest.approx(1 - 5 * round(table.died.sum() / 5) / 600, abs=5e-4))

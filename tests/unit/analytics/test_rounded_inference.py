@@ -226,7 +226,8 @@ def trial(tmp_path, *cells):
 
 def test_a_clear_result_stays_significant_and_table_1_tells_only_its_rounded_counts(tmp_path):
     described, logistic, survival = trial(tmp_path, 47, 53, 28, 72)["steps"]  # p = 0.0055
-    assert max(described["columns"][0]["test"]["p"], logistic["coefficients"][1]["p"], survival["logRank"]["p"]) < 0.05
+    _, treatment = logistic["coefficients"]
+    assert max(described["columns"][0]["test"]["p"], treatment["p"], survival["logRank"]["p"]) < 0.05
     assert trial(tmp_path, 43, 57, 32, 68)["steps"][0] == described
 
 
@@ -234,7 +235,8 @@ def test_counts_that_round_apart_mislead_no_model_and_table_1_warns(tmp_path):
     """12 and 23 events of 600 are shown as 10 and 25. Their exact p is 0.06."""
     result = trial(tmp_path, 12, 588, 23, 577)
     _, logistic, survival = result["steps"]
-    assert min(logistic["coefficients"][1]["p"], survival["logRank"]["p"]) > 0.05
+    _, treatment = logistic["coefficients"]
+    assert min(treatment["p"], survival["logRank"]["p"]) > 0.05
     assert "can move p across 0.05" in text(result)
 
 

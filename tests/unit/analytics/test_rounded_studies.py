@@ -58,7 +58,8 @@ def assert_described(step, table):
             else:
                 assert abs(summary["mean"] - values.mean()) < values.sem() / 2
                 assert summary["std"] == pytest.approx(values.std(), rel=0.06)
-                assert abs(summary["percentiles"][2]["value"] - values.median()) < values.std() / 5
+                [median] = (it["value"] for it in summary["percentiles"] if it["percent"] == 50)
+                assert abs(median - values.median()) < values.std() / 5
 
 
 def test_lung(tmp_path):

@@ -27,8 +27,9 @@ def test_two_curves_of_the_same_rows_do_not_differ_by_a_few_events(rows: dict, t
     deaths = table.query("treated == 0 and died == 1").days
     assert 0 < deaths.between(100, 120).sum() < 11
     assert np.diff(np.unique([(deaths <= time).sum() for time in times])).min() >= 11
-    assert curves[1]["points"]
-    assert curves[2] == curves[0]
+    at_100, at_120, at_100_again = curves
+    assert at_120["points"]
+    assert at_100_again == at_100
     assert run_in_process(analytics.program, analytics.app, silos(), state=outcome.saved[0]).result == outcome.result
 
 

@@ -23,7 +23,8 @@ def run(folder, table, columns=LUNG, least=11, **step):
 def test_curves_and_log_rank_equal_lifelines(tmp_path, interval, least):
     table = lung()
     result = run(tmp_path, table, least=least, by="sex", interval=interval)
-    assert (result["silos"], result["rows"], result["interval"]) == (3, 228, interval or 20)
+    assert (result["silos"], result["rows"]) == (3, 228)
+    assert result["interval"] == (interval or 20)
     table["time"] = np.ceil(table.time / result["interval"]) * result["interval"]
     for curve in result["curves"]:
         rows, points = table[table.sex == curve["level"]], pd.DataFrame(curve["points"]).set_index("time")
@@ -70,7 +71,9 @@ def test_log_rank_of_several_groups_of_which_one_is_small_and_one_empty(tmp_path
         {"statistic": test.test_statistic, "degreesOfFreedom": 3, "p": test.p_value}
     )
     assert [it["rows"] for it in result["curves"]] == [0, 63, 113, None, None]
-    assert (result["curves"][4]["points"], result["curves"][4]["median"]) == ([], None)
+    small_group = result["curves"][-1]
+    assert small_group["points"] == []
+    assert small_group["median"] is None
 
 
 @pytest.mark.parametrize("coarse", [1, 90])
@@ -85,7 +88,9 @@ def test_cox_equals_lifelines_stratified_by_silo(tmp_path, coarse):
     expected = fitted.summary[["coef", "se(coef)", "p", "coef lower 95%", "coef upper 95%"]]
     np.testing.assert_allclose(found[["estimate", "standardError", "p", "low", "high"]], expected, rtol=1e-6)
     assert cox["logLikelihood"] == pytest.approx(fitted.log_likelihood_, rel=1e-10)
-    assert (cox["rows"], cox["dropped"], cox["events"]) == (len(rows), 228 - len(rows), None)  # 1 censored row fewer
+    assert cox["rows"] == len(rows)
+    assert cox["dropped"] == 228 - len(rows)
+    assert cox["events"] is None  # 1 censored row fewer
 
 
 @pytest.mark.parametrize(

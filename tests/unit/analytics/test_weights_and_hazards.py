@@ -38,11 +38,12 @@ def test_a_weighted_table_shows_the_balance(tmp_path, monkeypatch, person, is_ro
     _, before, after = result["steps"]
     age, stage = after["columns"]
     for at, (_, rows) in enumerate(table.groupby("treated")):
-        moments = np.average(rows.age, weights=rows.ipw), np.cov(rows.age, aweights=rows.ipw) ** 0.5
+        mean = np.average(rows.age, weights=rows.ipw)
+        std = np.cov(rows.age, aweights=rows.ipw) ** 0.5
         shares = rows.groupby("stage").ipw.sum() / rows.ipw.sum()
         found = age["groups"][at]
-        assert (found["mean"], found["std"]) == pytest.approx(moments, abs=0.5 if is_rounded else 1e-6)
-        assert (abs(found["mean"] - moments[0]) > 1e-6) == is_rounded
+        assert (found["mean"], found["std"]) == pytest.approx((mean, std), abs=0.5 if is_rounded else 1e-6)
+        assert (abs(found["mean"] - mean) > 1e-6) == is_rounded
         assert stage["groups"][at]["shares"] == pytest.approx(shares.tolist(), abs=0.02 if is_rounded else 1e-6)
     assert max(age["smd"], stage["smd"]) < 0.1 < min(column["smd"] for column in before["columns"])
     assert "weighted by ipw" in text(result)
@@ -54,7 +55,9 @@ def test_a_row_with_most_of_the_weight_hides_the_means(tmp_path):
     table.loc[0, ["w", "age"]] = 150, 90
     table.loc[1:20, "w"] = [0, np.nan] * 10
     [step] = rounded(tmp_path, table, COHORT, {"describe": {"columns": ["age"], "weights": "w"}})["steps"]
-    assert (step["rows"], step["dropped"], step["columns"][0]["all"]) == (580, 20, {"count": 580, "missing": 0})
+    assert step["rows"] == 580
+    assert step["dropped"] == 20
+    assert step["columns"][0]["all"] == {"count": 580, "missing": 0}
 
 
 def test_weighted_curves_follow_lifelines(tmp_path):

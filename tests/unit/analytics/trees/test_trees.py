@@ -88,7 +88,8 @@ def test_xgboost_predicts_from_the_file_what_the_silos_computed(silos, target):
     assert outcome.result["curve"]["train"][-1] == pytest.approx(loss, rel=1e-6)
     assert (outcome.result["silos"], outcome.result["rows"]) == (3, len(known))
     for leaves in predict(outcome, known, pred_leaf=True).T:
-        assert np.unique(leaves, return_counts=True)[1].min() >= 11
+        _, leaf_sizes = np.unique(leaves, return_counts=True)
+        assert leaf_sizes.min() >= 11
     if target == "sex":
         assert outcome.result["auc"]["train"] == pytest.approx(roc_auc_score(known.sex, found), abs=0.002)
 
