@@ -65,4 +65,5 @@ def test_random_keys_stay_in_the_silo_and_differ_by_round():
     assert first_of(app).keys() == {"w"}
     for round_ in (1, 2, 1):
         app.fit(first_of(app), Context(round=round_))
-    assert drawn[0] == drawn[2] != drawn[1]
+    round_1, round_2, round_1_again = drawn
+    assert round_1 == round_1_again != round_2

@@ -85,7 +85,8 @@ def in_attribute(model, batches):
 
 def test_an_optimizer_that_train_makes_and_keeps_goes_on_also_after_a_restart():
     silo = Silo(script(lazy=True), state={})
-    assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (2.5, [])]
+    assert (trained(silo), silo.notices) == (1, [])
+    assert (trained(silo), silo.notices) == (2.5, [])
     silo.app = script(lazy=True)
     assert (trained(silo), silo.notices) == (4.25, [])
 
@@ -243,7 +244,8 @@ def test_a_scheduler_that_is_made_after_the_first_step_outlasts_restarts():
 
 def test_a_scheduler_that_cannot_be_made_again_gets_a_notice_before_a_restart_refuses_it():
     silo = Silo(with_late_scheduler(), state={})
-    assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, ["late scheduler"]), (1.5, [])]
+    assert (trained(silo), silo.notices) == (1, ["late scheduler"])
+    assert (trained(silo), silo.notices) == (1.5, [])
     silo.app = with_late_scheduler(only_in_round_one=True)
     with pytest.raises(umbel.Unsupported, match="has not made its ExponentialLR again"):
         silo.train()
@@ -279,7 +281,9 @@ def test_each_rounds_evaluation_steps_the_silos_own_scheduler_once(tmp_path_fact
     silo.evaluate()
     silo.round += 1  # it is not selected for this round, but evaluates
     silo.evaluate()
-    assert (trained(silo), trained(silo), silo.notices) == (1.625, 1.75, [])
+    assert trained(silo) == 1.625
+    assert trained(silo) == 1.75
+    assert silo.notices == []
 
 
 def test_a_step_in_evaluate_is_refused_where_no_folder_could_keep_it():

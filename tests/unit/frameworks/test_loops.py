@@ -153,8 +153,9 @@ def with_torch(shape, **more):
         optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
 
         def step(batch):
+            inputs, targets = batch
             optimizer.zero_grad()
-            ((model["w"] * batch[0][0, 0] - batch[1][0]) ** 2 / 2).backward()
+            ((model["w"] * inputs[0, 0] - targets[0]) ** 2 / 2).backward()
             optimizer.step()
 
         shape(batches, step)

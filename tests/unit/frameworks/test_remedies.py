@@ -62,6 +62,7 @@ def test_a_module_that_the_factory_cannot_make():
 
     with pytest.raises(TypeError) as caught:
         made(torch.nn.Linear)
-    assert "the factory needs (in_features, out_features)" in notices.raised(caught.value)[0]
+    message, _ = notices.raised(caught.value)
+    assert "the factory needs (in_features, out_features)" in message
     with pytest.raises(TypeError, match="the model's factory returned a tuple; return the module alone"):
         made(lambda: (torch.nn.Linear(1, 1), 0.1))

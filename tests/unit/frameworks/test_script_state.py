@@ -73,7 +73,10 @@ def test_a_number_that_may_depend_on_something_unsaved_stays_in_the_process_unti
         count(model, batches)
 
     silo = Silo(federated(train), state=(state := {}))
-    assert [(trained(silo), silo.notices, state) for _ in range(2)] == [(n, ["attribute steps"], {}) for n in (1, 2)]
+    for expected in (1, 2):
+        assert trained(silo) == expected
+        assert silo.notices == ["attribute steps"]
+    assert state == {}
     assert 'keep=["steps"' in silo.progress.remarks[0].text
     for expected in (1, 2):
         silo.app = federated(train, keep=["steps"])

@@ -244,7 +244,9 @@ def test_a_device_with_another_order_is_refused_and_fails_no_job(tmp_path, odd, 
     devices = {"population": 4, "dataset": "{client}", "device": {"seconds": 1, "spread": 1}}
     run = umbel.simulate(file, **devices, out=tmp_path / "run", quiet=True)
     records = [json.loads(line) for line in (run.path / "server/state/history.jsonl").read_text().splitlines()]
-    assert (run.outcome, features(run.path), len(records)) == ("Complete", NAMES, attempts)
+    assert run.outcome == "Complete"
+    assert features(run.path) == NAMES
+    assert len(records) == attempts
     assert [it["rejected"] for it in records if it["outcome"] == "Committed"] == [{"OTHER_COLUMNS": 1}] * 2
 
 

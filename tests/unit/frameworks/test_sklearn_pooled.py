@@ -44,6 +44,11 @@ def federate(model, data, train=lambda model, data: model.fit(*data), **shape):
     return umbel.sklearn.federate(model, train, lambda m, d: {"score": m.score(*d)}, lambda: (data, data), **shape)
 
 
+def first_step_name(pipeline):
+    name, _ = pipeline.steps[0]
+    return name
+
+
 class Result(NamedTuple):
     arrays: dict
     notices: set
@@ -72,7 +77,8 @@ def test_a_decaying_learning_rate_continues_as_in_the_plain_script(schedule):
     def train(model, data):
         model.partial_fit(*data, classes=[0, 1])
 
-    data = WARDS[1][0] / 1e4, WARDS[1][1]
+    x, y = WARDS[1]
+    data = x / 1e4, y
     plain = SGDClassifier(loss="log_loss", learning_rate=schedule, eta0=0.1, alpha=0.01, shuffle=False)
     arrays, _ = fedavg(clone(plain), [data, data], 3, train=train)
     for _ in range(3):
@@ -128,9 +134,11 @@ def test_schedules_that_restart_in_each_round_get_a_notice():
 
 
 def test_a_small_spread_far_from_zero_is_not_lost():
-    silos = [(x + 1e10, y) for x, y in WARDS[1:2] * 2]
+    x, y = WARDS[1]
+    shifted = x + 1e10
+    silos = [(shifted.copy(), y) for _ in range(2)]
     arrays, _ = fedavg(make_pipeline(StandardScaler(), SGDClassifier()), silos, 2)
-    assert arrays["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(silos[0][0]).scale_, rel=1e-4)
+    assert arrays["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(shifted).scale_, rel=1e-4)
 
 
 @pytest.mark.parametrize(
@@ -157,7 +165,7 @@ def test_a_scaler_that_is_fitted_batch_by_batch_sees_all_batches():
 def test_a_silo_that_misses_the_first_round_still_counts(scaler):
     model = make_pipeline(scaler, SGDClassifier(max_iter=2))
     arrays, _ = fedavg(model, WARDS, 20, absent=lambda number: [2] if number == 1 else [])
-    assert arrays[f"{model.steps[0][0]}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=0.02)
+    assert arrays[f"{first_step_name(model)}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=0.02)
 
 
 @pytest.mark.parametrize("missed", [1, 2])
@@ -172,7 +180,8 @@ def test_a_private_scale_sends_no_statistics():
     model = make_pipeline(StandardScaler(), SGDClassifier())
     arrays, notices = fedavg(model, WARDS[:1], 2, private=["*.mean_", "*.scale_"])
     assert not arrays["standardscaler.pooled_statistics_"].any()
-    assert arrays["standardscaler.mean_"] == pytest.approx(WARDS[0][0].mean(axis=0))
+    x, _ = WARDS[0]
+    assert arrays["standardscaler.mean_"] == pytest.approx(x.mean(axis=0))
     assert not notices
 
 
@@ -212,23 +221,24 @@ def test_what_cannot_be_pooled_is_refused_unless_it_is_private_or_declared(step,
     model = make_pipeline(step, SGDClassifier(max_iter=2))
     with pytest.raises(Unsupported, match=f"{remedy}.*pool_scalers=False"):
         fedavg(model, WARDS, rounds)
-    assert not fedavg(model, WARDS[:1], rounds, private=[f"{model.steps[0][0]}.*"]).notices
+    assert not fedavg(model, WARDS[:1], rounds, private=[f"{first_step_name(model)}.*"]).notices
     arrays, notices = fedavg(model, WARDS, rounds, pool_scalers=False)
     own = [getattr(clone(step).fit(x), name) for x, _ in WARDS]
-    assert arrays[f"{model.steps[0][0]}.{name}"] == pytest.approx(np.average(own, 0, [len(y) for _, y in WARDS]))
+    assert arrays[f"{first_step_name(model)}.{name}"] == pytest.approx(np.average(own, 0, [len(y) for _, y in WARDS]))
     assert not notices
 
 
 @pytest.mark.parametrize("scaler", [StandardScaler(), MinMaxScaler()], ids=str)
 def test_a_scaler_that_is_fitted_in_one_round_only_ends_with_the_pooled_scale(scaler):
     def train(model, data, ctx):
+        x, y = data
         if ctx.round == 1:
-            model[0].fit(data[0])
-        model[-1].fit(model[0].transform(data[0]), data[1])
+            model[0].fit(x)
+        model[-1].fit(model[0].transform(x), y)
 
     model = make_pipeline(scaler, SGDClassifier(max_iter=2))
     arrays, notices = fedavg(model, WARDS, 4, train=train)
-    assert arrays[f"{model.steps[0][0]}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=1e-6)
+    assert arrays[f"{first_step_name(model)}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=1e-6)
     assert not notices
 
 

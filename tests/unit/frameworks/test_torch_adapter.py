@@ -391,7 +391,9 @@ def test_parts_stay_in_the_mode_that_the_factory_gave_them():
     other = federate(lambda module, batches: modes.append(module.training), source=lambda: line().eval())
     for client in (app, other):
         client.fit({name: array.copy() for name, array in make(client, 0, {}).arrays.items()}, context())
-    assert modes == [[True, False], True]
+    parts_are_training, whole_is_training = modes
+    assert parts_are_training == [True, False]
+    assert whole_is_training is True
 
 
 class Masked(torch.nn.Module):

@@ -29,7 +29,7 @@ def test_a_second_torch_module(declared, names):
         ema.weight.data += teacher.eval().weight.data
         ema.updates += 1
 
-    silo = Silo(federated(train, keep=[ema] * declared), state={})
+    silo = Silo(federated(train, keep=[ema] if declared else []), state={})
     silo.train()
     assert set(silo.notices) == {f"variable {name}" for name in names}
 
@@ -69,7 +69,7 @@ def test_a_subclass_of_trainer_evaluates_at_the_step_of_the_plain_script(tmp_pat
     class Annealing(Trainer):
         def compute_loss(self, model, *arguments, **named):
             self.calls += 1
-            steps[model.training].append(self.state.global_step)
+            steps["training" if model.training else "evaluation"].append(self.state.global_step)
             return super().compute_loss(model, *arguments, **named)
 
     def trainer(model, data):
@@ -78,13 +78,13 @@ def test_a_subclass_of_trainer_evaluates_at_the_step_of_the_plain_script(tmp_pat
         return made
 
     monkeypatch.chdir(tmp_path)
-    steps = {True: [], False: []}
+    steps = {"training": [], "evaluation": []}
     silo = Silo(umbel.transformers.federate(Net, trainer, lambda: (ROWS, ROWS)), rounds=2, state={})
     for _ in range(2):
         silo.train()
         assert silo.notices == ["variable Annealing.calls"]
         silo.evaluate()
-        assert steps[False][-1] == len(steps[True])
+        assert steps["evaluation"][-1] == len(steps["training"])
 
 
 def test_the_search_for_variables_does_not_ask_an_object_for_attributes_that_it_lacks():

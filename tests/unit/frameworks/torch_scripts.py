@@ -199,7 +199,10 @@ class SteppedInEvaluate(Torch):
 
     def evaluate(self, model, batches):
         loss = sum(model(**batch)["loss"].item() for batch in batches)
-        self.follower.step(*[loss] * isinstance(self.follower, lr_scheduler.ReduceLROnPlateau))
+        if isinstance(self.follower, lr_scheduler.ReduceLROnPlateau):
+            self.follower.step(loss)
+        else:
+            self.follower.step()
         return {"loss": loss}
 
     def plain(self):
