@@ -46,6 +46,8 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
     if only_evaluates and not evaluation.counted and not evaluation.tested:
         fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
         remedy = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
+        if evaluation.ineligible:
+            remedy = f"{len(evaluation.ineligible)} declined as not eligible, so start it within their time windows"
         return do.Finish("Failed", reasons.NOTHING_EVALUATED, f"{fault}; {remedy}")
     spec = state.job.spec
     stopping = state.saved.stopping

@@ -262,3 +262,14 @@ def test_a_restarted_server_waits_for_its_silos_to_evaluate_however_short_the_ga
     again = play.restart()
     assert "Release" not in kinds(again.wait(5) + again.join("s0", "s1", "s2"))
     assert len(only(again.join("s3"), do.OpenEvaluation).cohort) == 4
+
+
+def test_a_job_that_only_evaluates_says_when_no_silo_was_eligible() -> None:
+    play = Play(job(rounds={"total": 0}))
+    play.join_all()
+    for silo in last(play.done, do.OpenEvaluation).cohort:
+        play.decline(silo, evaluation=True, reason="DECLINE_NOT_ELIGIBLE")
+    play.evaluated()
+    end = last(play.done, do.Finish)
+    assert end.reason == reasons.NOTHING_EVALUATED
+    assert end.message.endswith("4 declined as not eligible, so start it within their time windows")
