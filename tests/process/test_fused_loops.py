@@ -70,5 +70,5 @@ def test_numba_changes_no_bit_and_its_failure_stops_nobody(tmp_path: Path, monke
     numpy_model, logs = run_job(tmp_path, "numpy")
     assert "round 2 has 0 kernels" in logs
     assert logs.count("Numba has failed") == 2, "in both processes of the silo"
-    assert '"where": "umbel.fused:compiler"' in logs, "the server logs only the place of a message"
+    assert '"where": "umbel.fused.kernels"' in logs, "the server logs only the module that has raised"
     assert fused_model == numpy_model
