@@ -18,7 +18,7 @@ from umbel_slurm.processes import PATH
 
 from . import datasets
 from .hub import person
-from .place import result_in
+from .place import Ending, result_in
 from .pods import HubWithPods, installed_hub
 from .table import OFFER, POLICY, SILOS, Journey, Object, through
 from .travel import travel
@@ -101,7 +101,7 @@ def test_the_torch_template_is_swept_and_continued_in_every_kind_of_silo(hub: Hu
     (job / "job.yaml").write_text(yaml.safe_dump(longer))
     with contextlib.chdir(job):
         umbel("run", "job.yaml", "--out", tmp_path / "run")
-    assert ending == ("Complete", "ScriptsEnded", [], result_in(tmp_path / "run/model.safetensors")), hub.story()
+    assert ending == Ending("Complete", "ScriptsEnded", [], result_in(tmp_path / "run/model.safetensors")), hub.story()
 
 
 def variant(manifest: Object, name: str, **config: float) -> Object:
