@@ -45,10 +45,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
     only_evaluates = not state.settings.total and not state.saved.committed  # a total of 0 also ends a training
     if only_evaluates and not evaluation.counted and not evaluation.tested:
         fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
-        remedy = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
-        if evaluation.ineligible:
-            remedy = f"{len(evaluation.ineligible)} declined as not eligible, so start it within their time windows"
-        return do.Finish("Failed", reasons.NOTHING_EVALUATED, f"{fault}; {remedy}")
+        return do.Finish("Failed", reasons.NOTHING_EVALUATED, f"{fault}; {_advise_on_no_evaluation(evaluation)}")
     spec = state.job.spec
     stopping = state.saved.stopping
     watched = spec.rounds.stop_when.metric or LOSS
@@ -103,3 +100,12 @@ def _compare_reporters(state: State, evaluation: EvaluationAttempt, metric: str)
     # Once all members have evaluated, no other set can be larger, so one of the same size is a new reference too.
     complete_size = reference.size if len(evaluation.counted) >= members else members
     return _Reporters(silos, silos.compare_with(reference, complete_size))
+
+
+def _advise_on_no_evaluation(evaluation: EvaluationAttempt) -> str:
+    check = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
+    ineligible = len(evaluation.ineligible)
+    if not ineligible:
+        return check
+    wait = f"{ineligible} declined as not eligible, so start it when their eligibility rules allow"
+    return wait if ineligible == evaluation.invited else f"{wait}; for the others, {check}"

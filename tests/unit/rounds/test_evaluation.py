@@ -264,12 +264,14 @@ def test_a_restarted_server_waits_for_its_silos_to_evaluate_however_short_the_ga
     assert len(only(again.join("s3"), do.OpenEvaluation).cohort) == 4
 
 
-def test_a_job_that_only_evaluates_says_when_no_silo_was_eligible() -> None:
+@pytest.mark.parametrize("ineligible", [1, 4])
+def test_a_job_that_only_evaluates_says_how_many_silos_were_not_eligible(ineligible: int) -> None:
     play = Play(job(rounds={"total": 0}))
     play.join_all()
-    for silo in last(play.done, do.OpenEvaluation).cohort:
-        play.decline(silo, evaluation=True, reason="DECLINE_NOT_ELIGIBLE")
+    for index, silo in enumerate(last(play.done, do.OpenEvaluation).cohort):
+        play.decline(silo, evaluation=True, reason="DECLINE_NOT_ELIGIBLE" if index < ineligible else "DECLINE_ERROR")
     play.evaluated()
     end = last(play.done, do.Finish)
     assert end.reason == reasons.NOTHING_EVALUATED
-    assert end.message.endswith("4 declined as not eligible, so start it within their time windows")
+    assert f"{ineligible} declined as not eligible, so start it when their eligibility rules allow" in end.message
+    assert ("held-out data" in end.message) == (ineligible < 4)
