@@ -100,8 +100,8 @@ def _cox_tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
 def _proportional_hazards(wording: Wording, cox: Json) -> Iterator[ReportTable]:
     if cox.get("proportionalHazards"):
         shown = _tabulate_hazard_tests(wording, cox, _bound_p, "Rounding leaves only a bound of each p.")
-        # Programs read an export, so its cells are numbers, and only its note says that they are bounds.
-        note = "Each p is the least that the rounding allows, so 0.05 means that the exact one is no smaller."
+        # Programs read an export, so it writes p as every other table does, and only its note speaks of the bound.
+        note = "Each p is near the least that the rounding allows; the exact one can be larger by its rounding error."
         yield replace(shown, for_export=_tabulate_hazard_tests(wording, cox, p_of_test, note))
 
 
