@@ -52,7 +52,8 @@ def test_baselines_equal_plain_runs(tmp_path: Path) -> None:
     for silo, plain in zip(study.data, alone, strict=True):
         np.testing.assert_allclose(result(next(local.glob(f"*/silos/{silo}")))["w"], plain["w"])
     np.testing.assert_allclose(losses(study.folder / "out/job-central"), central["seen"].ravel(), rtol=1e-6)
-    np.testing.assert_allclose(load_file(next(study.folder.glob("out/job-central/*/model.*")))["w"], central["w"])
+    (model,) = study.folder.glob("out/job-central/*/model.safetensors")
+    np.testing.assert_allclose(load_file(model)["w"], central["w"])
 
 
 def test_a_baseline_without_data_is_refused_before_any_simulation(tmp_path: Path) -> None:
