@@ -49,6 +49,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "rounds.stopWhen.atLeast": (0.5, 0.6),
     "evaluation.everyRounds": (1, 2),
     "evaluation.timeoutSeconds": (1, 2),
+    "evaluation.initial": (True, False),
     "metrics": ([{"name": "accuracy", "better": "Higher"}], [{"name": "accuracy", "max": 2, "better": "Higher"}]),
     "privacy.minCohort": (3, 4),
     "privacy.minExamples": (11, 12),

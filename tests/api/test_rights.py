@@ -125,9 +125,11 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
     own = {right for role in _roles(charts.SILO, *SITE) for right in rights.granted(role["rules"])}
     # Only the agents' own tests use these two: labelling a volume whose state is retained, and storing a renewed token
     # in the silo, which happens after half of its lifetime.
-    patched = ("", "persistentvolumeclaims", "patch", "")
+    patched = {("", "persistentvolumeclaims", "patch", ""), ("", "secrets", "patch", "")}
+    # No pod runs here. tests/monitoring/test_late_pod.py reads a client's log with these rights.
+    log_read = ("", "pods/log", "get", "")
     for user, granted, elsewhere in (
-        (at_home, own, {patched, ("", "secrets", "patch", "")}),
+        (at_home, own, {*patched, log_read}),
         (at_the_hub, set(rights.granted([*silo_access.RULES, silo_access.RENEWING])), set()),
     ):
         calls = list(api.calls(user))

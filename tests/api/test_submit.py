@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import signal
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -37,11 +38,17 @@ IMAGE = "registry.example.org/study:1"
 
 
 @pytest.fixture(scope="module")
-def author(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def author(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The API server outlives this module, and a worker may return to it, so the roles and the person are removed."""
     install(api, [])
-    for role in charts.rendered(charts.HUB, "--show-only=templates/user-roles.yaml"):
-        api.kubectl("apply", "--filename=-", input=json.dumps(role))
-    return person(api, "--clusterrole=umbel-job-author", "default", tmp_path_factory.mktemp("people") / "ada")
+    items = charts.rendered(charts.HUB, "--show-only=templates/user-roles.yaml")
+    roles = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    api.kubectl("create", "--filename=-", input=roles)
+    try:
+        yield person(api, "--clusterrole=umbel-job-author", "default", tmp_path_factory.mktemp("people") / "ada")
+    finally:
+        api.kubectl("delete", "rolebinding,serviceaccount", "ada", "--namespace=default", "--ignore-not-found")
+        api.kubectl("delete", "--filename=-", input=roles)
 
 
 @pytest.fixture(autouse=True)

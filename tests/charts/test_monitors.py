@@ -130,7 +130,7 @@ def test_each_service_monitor_finds_the_services_that_it_is_for() -> None:
 
 
 def test_the_pod_monitor_finds_the_agent() -> None:
-    (monitor,) = made(charts.SILO)
+    (monitor,) = (obj for obj in made(charts.SILO) if obj["kind"] == "PodMonitor")
     (pod,) = (
         obj["spec"]["template"]
         for obj in charts.rendered(charts.SILO, *EVERYTHING[charts.SILO])
@@ -153,7 +153,7 @@ def test_the_manuals_values_are_what_kube_prometheus_stack_selects(tmp_path: Pat
         objects = charts.rendered(chart, f"--values={tmp_path / 'values.yaml'}", *more)
         found.append(sorted(obj["kind"] for obj in objects if selectors & obj["metadata"].get("labels", {}).items()))
     at_hub = ["ConfigMap", "ConfigMap", "PrometheusRule", "ServiceMonitor", "ServiceMonitor"]
-    assert found == [at_hub, ["ConfigMap", "PodMonitor"]]
+    assert found == [at_hub, ["ConfigMap", "PodMonitor", "PrometheusRule"]]
 
 
 def _monitored(monitor: Object, service: Object) -> bool:
