@@ -8,6 +8,8 @@ are simulated: each FederatedClient gets a certificate request and a Ready condi
 ``made`` is the time from applying the jobs until all their clients have certificates. ``CPU s`` is the operator's CPU
 time from applying the jobs until it stops writing. Calls are counted in the API server's audit log. Unlike the times,
 these counts can be used to judge a change even on a busy machine.
+
+At the end a second operator is started, and the first one is killed. The takeover lasts until the second is ready.
 """
 
 from __future__ import annotations
@@ -57,10 +59,7 @@ def main() -> None:
 def measure(api: Any, folder: Path, jobs: int, silos: int, rest: float) -> None:
     names = [f"silo-{number}" for number in range(silos)]
     prepare(api, names)
-    with (folder / "operator.log").open("wb") as log:
-        config = api.kubeconfig_for("umbel-system", "umbel-operator")
-        command = [UMBEL, "hub", "run", "--kubeconfig", config, "--http", "127.0.0.1:0"]
-        process = subprocess.Popen(command, stderr=log)
+    process = start_operator(api, folder / "operator.log")
     operator = psutil.Process(process.pid)
     try:
         until(lambda: "ready" in (folder / "operator.log").read_text(), 120)
@@ -80,9 +79,32 @@ def measure(api: Any, folder: Path, jobs: int, silos: int, rest: float) -> None:
             start += found
             busy = seconds(operator) - cpu
             look_at_rest(operator, calls, rest, f"{jobs} x {silos}", jobs, (made, busy, idle), start)
+        print(f"\nA second operator takes over {measure_takeover(api, folder, process):.1f} s after a kill (aim: 30).")
     finally:
         process.terminate()
         process.wait(60)
+
+
+def start_operator(api: Any, log: Path) -> subprocess.Popen[bytes]:
+    config = api.kubeconfig_for("umbel-system", "umbel-operator")
+    with log.open("wb") as errors:
+        return subprocess.Popen([UMBEL, "hub", "run", "--kubeconfig", config, "--http", "127.0.0.1:0"], stderr=errors)
+
+
+def measure_takeover(api: Any, folder: Path, first: subprocess.Popen[bytes]) -> float:
+    """Returns the seconds from the first operator's kill until a waiting one is ready."""
+    log = folder / "second.log"
+    second = start_operator(api, log)
+    try:
+        until(lambda: "waiting for the operator's Lease" in log.read_text(), 120)
+        # The killed process is not reaped yet, so the second one cannot see that it has ended, as in another pod.
+        first.kill()
+        killed = time.monotonic()
+        until(lambda: '"ready"' in log.read_text(), 300)
+        return time.monotonic() - killed
+    finally:
+        second.terminate()
+        second.wait(60)
 
 
 def look_at_rest(

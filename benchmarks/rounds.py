@@ -34,7 +34,7 @@ class Case:
 
 
 SCHEMES = {"plain": "grpc", "mTLS": "grpcs", "HTTPS": "https"}
-CASES = (Case(2, 1), Case(4, 10), Case(4, 100), Case(4, 100, 320), Case(20, 1), Case(40, 100))
+CASES = (Case(2, 1), Case(4, 10), Case(4, 100), Case(4, 100, 320), Case(20, 1))
 
 
 @dataclass(frozen=True)
