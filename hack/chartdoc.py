@@ -86,6 +86,13 @@ def alerts(groups: Sequence[Group]) -> Schema:
     """Returns the schema of the values that say whether and when each alert fires."""
     told = "What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added."
     made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": told}}
+    made["labels"] = {
+        "description": "More labels for every alert. The label `namespace` is the release's, unless you set it here.",
+        "type": "object",
+        "propertyNames": {"pattern": "^[a-zA-Z_][a-zA-Z0-9_]*$"},
+        "additionalProperties": {"type": "string"},
+        "default": {},
+    }
     made |= {alert.key: _alert(alert) for group in groups for alert in group.alerts}
     return _object(
         "The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.", made

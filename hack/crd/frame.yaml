@@ -93,6 +93,14 @@ spec:
                   description: The release whose defaults the job has. It is missing if the job began before 0.5.
                   type: string
                   maxLength: 16
+                answeredBy:
+                  description: The server's process that last answered the operator, as its pod's uid and restart count.
+                  type: string
+                  maxLength: 80
+                hubNamespace:
+                  description: Where the operator's Lease is, which tells whether this status is up to date.
+                  type: string
+                  maxLength: 63
                 originalUid:
                   description: The uid that the job had before `umbel hub restore`. Its volumes and clients keep it.
                   type: string

@@ -276,6 +276,8 @@ dashboards:
 alerts:
   # What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added.
   runbooks: "docs/runbooks/"
+  # More labels for every alert. The label `namespace` is the release's, unless you set it here.
+  labels: {}
   # UmbelClientLate: A client of this silo misses its deadlines.
   clientLate:
     # Whether it is there.

@@ -69,15 +69,16 @@ class Cluster:
         command = [built("policies") / "policies", self.kubeconfig_inside, self.node, self._layout.services]
         self._ask("add", "policies", *map(str, command))
 
-    def forward(self, address: str, port: int) -> int:
-        """Returns a port of the host's loopback that leads to an address in the cluster, for as long as that runs."""
-        note = self.folder / f"forwarded-{address}-{port}"
+    def forward(self, address: str, port: int, proxy_for: str = "") -> int:
+        """Returns a port of the host's loopback that leads to an address in the cluster, for as long as that runs.
+        With ``proxy_for``, the address's host name, the port is an HTTPS proxy."""
+        note = self.folder / f"forwarded-{address}-{port}{proxy_for}"
         if not note.exists():
             # In the cluster's process namespace, the forwarder is killed together with everything else.
             enter = [installed("nsenter"), f"--target={self._first}", "--net", "--pid", "--"]
             with socket.create_server(("127.0.0.1", free_port())) as listener:
                 forward = [sys.executable, "-m", "umbel_cluster.forward", str(listener.fileno()), address, str(port)]
-                process = _detached([*enter, *forward], listener.fileno(), stderr=subprocess.DEVNULL)
+                process = _detached([*enter, *forward, proxy_for], listener.fileno(), stderr=subprocess.DEVNULL)
                 process.returncode = 0  # as in `up`
                 note.write_text(str(listener.getsockname()[1]))
         return int(note.read_text())

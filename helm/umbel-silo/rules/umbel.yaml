@@ -1,5 +1,6 @@
 # Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
 groups:
+  {{- $labels := merge (dict) (.Values.alerts.labels | default dict) (dict "namespace" .Release.Namespace) }}
   {{- if or (.Values.alerts.clientLate).enabled }}
   - name: umbel-silo
     rules:
@@ -9,8 +10,7 @@ groups:
           fl_agent_late_task_needed_seconds
           and fl_agent_deadlines_missed_in_a_row >= {{ .Values.alerts.clientLate.rounds }}
         for: {{ .Values.alerts.clientLate.for }}
-        labels:
-          severity: {{ .Values.alerts.clientLate.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.clientLate.severity) $labels | toJson }}
         annotations:
           summary: >-
             A client of this silo misses its deadlines

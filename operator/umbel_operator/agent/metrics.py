@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, disable_created_metrics, generate_latest
 
 from umbel.client.lateness import EVALUATION, TRAINING, MissedDeadlines
+from umbel.server.telemetry.container_collector import register_resource_metrics
 from umbel_operator.agent import policy
 
 STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted")
@@ -36,6 +37,7 @@ class AgentMetrics:
     def __init__(self, version: str) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.registry = CollectorRegistry()
+        register_resource_metrics(self.registry)
         self.clients = Gauge("fl_agent_clients", "FederatedClients by state.", ["state"], registry=self.registry)
         self.errors = Counter(
             "fl_reconcile_errors", "Reconciles that failed.", ["kind", "reason"], registry=self.registry

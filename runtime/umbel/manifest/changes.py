@@ -27,6 +27,7 @@ MUTABLE = frozenset(
         "spec.model.retain",
         "spec.model.output",
         "spec.server.expose.annotations",
+        "spec.server.resources",
         "spec.silos",
     }
 )

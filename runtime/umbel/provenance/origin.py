@@ -42,6 +42,7 @@ class Origin:
     simulation: dict[str, str] = field(default_factory=dict)
     outcome: str = ""
     script_resumed: bool = False
+    lost_rounds: int = 0  # whose epochs the model lacks since a restore
     silos: list[dict[str, str]] = field(default_factory=list)
     edits: dict[str, float] = field(default_factory=dict)
     tensors: dict[str, Any] = field(default_factory=dict)

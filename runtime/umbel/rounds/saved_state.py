@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
@@ -70,6 +71,7 @@ class SavedState:
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
     attendance: MissedRounds = field(default_factory=MissedRounds)
+    absences: Absences = field(default_factory=Absences)
     pace: RoundPace = field(default_factory=RoundPace)
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
@@ -108,6 +110,7 @@ class SavedState:
         self.planned_updates += len(planned)
         self.returns.observe(outcomes)
         self.partial_work.observe(outcomes)
+        self.absences.note_commit(outcomes.timed_out)
 
     def after_commit(self, attempt: int, planned: Sequence[int], outcomes: RoundOutcomes) -> SavedState:
         """Returns a copy in which the round is committed."""
@@ -142,6 +145,7 @@ class SavedState:
             **({"initial": asdict(self.initial)} if self.initial else {}),
             "partial_work": asdict(self.partial_work),
             "attendance": asdict(self.attendance),
+            "absences": asdict(self.absences),
             "round_seconds": list(self.pace.durations),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
@@ -167,6 +171,7 @@ class SavedState:
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),
             attendance=MissedRounds(**data.get("attendance", {})),
+            absences=Absences(**data.get("absences", {})),
             pace=RoundPace(list(data.get("round_seconds", ()))),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),

@@ -182,7 +182,7 @@ def gathering_ends_at(state: State) -> float:
     if state.settings.gather_is_set:
         return state.membership.wait_ends_at(state.gathering_since, patience)
     ends_at = state.membership.wait_ends_at(state.gathering_since, patience, for_failed=GATHER_SECONDS)
-    return max(ends_at, state.membership.all_loaded_at())
+    return max(ends_at, state.membership.all_loaded_at(), state.membership.round_waits_end_at())
 
 
 def _open_round(state: State) -> bool:
@@ -203,6 +203,7 @@ def _open_round(state: State) -> bool:
     state.saved.attempt = number
     if number == 1:
         state.round_opened_at = state.saved.active_seconds
+        state.saved.absences.opened_at = state.round_opened_at
     if state.settings.noise is not None:  # every attempt is charged to the budget, also one that will be abandoned
         state.saved.trainings += 1
     state.unsaved = True
@@ -315,8 +316,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if not attempt.continues:
         _cancel_training(state, attempt, repeats=not verdict.commit)
     if state.asks_every_silo() and not attempt.is_ending:
-        expected = state.membership.quorum_member_count() - attempt.ended
-        state.saved.attendance.note_attempt(outcomes, expected, commits=verdict.commit)
+        state.note_attendance(attempt, outcomes, commits=verdict.commit)
     if verdict.commit and scripts.separate_closing(state, attempt):
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:

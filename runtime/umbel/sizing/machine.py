@@ -79,13 +79,30 @@ def container_limit() -> float:
 
 def cores() -> int:
     """Returns how many whole cores this process may keep busy, by its affinity and its control groups."""
-    count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return max(1, int(find_cpu_limit()[0]))
+
+
+def find_cpu_limit() -> tuple[float, Path | None]:
+    """Returns the cores that this process may use, and the control group that says so; None if none does."""
+    limits: list[tuple[float, Path | None]] = []
     for file in _limit_files("cpu", "cpu.max", "cpu.cfs_quota_us"):
         with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
             quota, _, period = file.read_text().partition(" ")
             if int(quota) > 0:
-                count = min(count, int(quota) // int(period or file.with_name("cpu.cfs_period_us").read_text()))
-    return max(1, count)
+                limits.append(
+                    (int(quota) / int(period or file.with_name("cpu.cfs_period_us").read_text()), file.parent)
+                )
+    limits.append((len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1, None))
+    return min(limits, key=lambda limit: limit[0])
+
+
+def find_memory_limit() -> tuple[float, Path | None]:
+    """Returns the bytes that this process may use, and the control group that says so; None if none does."""
+    limits: list[tuple[float, Path | None]] = [(installed_memory(), None)]
+    for file in _limit_files("memory", "memory.max", "memory.limit_in_bytes"):
+        with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
+            limits.append((int(file.read_text()), file.parent))
+    return min(limits, key=lambda limit: limit[0])
 
 
 def _limit_files(controller: str, name: str, name_in_version_1: str) -> Iterator[Path]:

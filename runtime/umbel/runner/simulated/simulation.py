@@ -27,6 +27,7 @@ from umbel.report import records
 from umbel.report.units import as_best
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
+from umbel.rounds.warnings import SILOS_MISSING
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
@@ -265,6 +266,7 @@ class _Progress:
         self._last: records.Record | None = None
         self._initial: records.Record | None = None
         self._worse_than_initial = ""  # that warning, while it holds
+        self._has_shown_missing = False
         self._best: dict[str, Any] = {}
         self._faults = faults
         self._explained: set[str] = set()  # kinds of departures
@@ -378,7 +380,13 @@ class _Progress:
         if self._worse_than_initial and WORSE_THAN_INITIAL not in view.warnings:  # the model has recovered
             self._run.facts.warnings.remove(self._worse_than_initial)
         self._worse_than_initial = view.warnings.get(WORSE_THAN_INITIAL, "")
-        for warning in view.warnings.values():
+        for kind, warning in view.warnings.items():
+            if kind == SILOS_MISSING and view.phase not in ("Complete", "Failed"):
+                # Its counts change in every round, so it is shown once now, and kept only at the end.
+                if self._faults.show_warnings and not self._has_shown_missing:
+                    self._presenter.note(warning)
+                self._has_shown_missing = True
+                continue
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)
                 if self._faults.show_warnings:
