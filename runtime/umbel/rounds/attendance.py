@@ -33,6 +33,12 @@ class MissedRounds:
         self.absent = max(0, expected - outcomes.full - outcomes.partial - outcomes.timed_out)
         self.rounds_without_a_silo = self.rounds_without_a_silo + 1 if self.slow or self.absent else 0
 
+    def forget_slow_silos(self) -> None:
+        self.slow = 0
+        self.slow_in_open_round = 0
+        if not self.absent:
+            self.rounds_without_a_silo = 0
+
     def note_evaluation(self, late: int) -> None:
         """``late``: the number of connected silos that had not answered at the deadline."""
         self.late_evaluations += late > 0

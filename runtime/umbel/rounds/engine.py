@@ -93,6 +93,7 @@ class Engine:
         unsaved = state.saved.active_seconds - self._saved_seconds
         if not state.unsaved and unsaved < UNSAVED_SECONDS - transitions.CLOCK_ROUNDING:
             return
+        state.note_gone_members()
         if not any(isinstance(action, do.Release | do.Finish) for action in state.actions):
             state.actions.append(do.SaveState())
         state.unsaved = False

@@ -28,7 +28,7 @@ def handle(state: State, event: ev.Event) -> None:
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)
         case ev.Left():
-            state.membership.leave(event.silo, event.session, state.now)
+            _on_left(state, event)
         case ev.MembersChanged():
             _on_members_changed(state, event.silos)
         case ev.QueuedChanged():
@@ -118,12 +118,21 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         membership.note_restart(event.silo)
 
 
+def _on_left(state: State, event: ev.Left) -> None:
+    membership = state.membership
+    if membership.patient and membership.session_number(event.silo) == event.session:
+        was_training = state.attempt is not None and event.silo in state.attempt.training
+        membership.note_leaving(event.silo, was_training=was_training)
+    membership.leave(event.silo, event.session, state.now)
+
+
 def _on_members_changed(state: State, silos: frozenset[str]) -> None:
     if state.membership.members is None:
         state.gathering_since = state.now
         state.starting_until = state.now + STARTING_SECONDS
     for silo, session in state.membership.replace_members(silos, state.now):
         state.actions.append(do.EndSession(silo, session, "NOT_A_MEMBER"))
+    state.apply_timeouts()
     attempt = state.attempt_in_training()
     if attempt is not None:
         for silo in attempt.cohort:
@@ -262,6 +271,7 @@ def _on_committed(state: State, event: ev.Committed) -> None:
     if attempt is None or state.outcomes is None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
+    state.apply_timeouts()
     state.saved.unchanged += not event.changed
     state.saved.closed_unchanged = state.saved.is_closed and not event.changed
     state.takes_closing = None

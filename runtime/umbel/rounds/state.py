@@ -57,6 +57,7 @@ class State:
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.membership.test_silos = job.spec.test_silos
         self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
+        self.membership.gone_before_restart = self.saved.absences.gone
         self.apply_timeouts()
         self.phase = Phase.GATHERING
         self.gathering_since = now
@@ -83,8 +84,42 @@ class State:
         self.actions: list[do.Action] = []
 
     def apply_timeouts(self) -> None:
-        self.membership.timeout = self.settings.timeout
-        self.membership.patience = self.settings.patience
+        """Sets how long absent members are waited for. That follows the settings, the members and the last rounds."""
+        membership = self.membership
+        membership.timeout = self.settings.timeout
+        membership.patience = self.settings.patience
+        membership.waits_a_round = membership.patient and self.asks_every_silo()
+        membership.full_round_seconds = self.saved.absences.full_round_seconds
+        self._forget_lateness_under_shorter_timeouts()
+
+    def _forget_lateness_under_shorter_timeouts(self) -> None:
+        """A timeout that was just raised must not be called too short before a silo has missed it."""
+        saved = self.saved
+        if 0 < saved.absences.timeout < self.settings.timeout:
+            saved.attendance.forget_slow_silos()
+            saved.partial_work.forget_streak()
+        if 0 < saved.absences.evaluation_timeout < self.settings.evaluation_timeout:
+            saved.attendance.late_evaluations_in_a_row = 0
+        saved.absences.timeout = self.settings.timeout
+        saved.absences.evaluation_timeout = self.settings.evaluation_timeout
+
+    def note_attendance(self, attempt: Attempt, outcomes: do.RoundOutcomes, *, commits: bool) -> None:
+        """Counts the silos that a closed attempt lacks. A silo whose script has ended is not one of them."""
+        members = self.membership.quorum_member_count()
+        # The number of updates follows spec.silos, so it includes the listed silos that are no members now.
+        listed = self.settings.updates(members) if self.membership.patient else members
+        self.saved.attendance.note_attempt(outcomes, listed - attempt.ended, commits=commits)
+        answered = attempt.accepted + attempt.ended
+        if commits:
+            self.saved.absences.note_closing(
+                self.saved.active_seconds, lacks_silo=answered < listed, has_every_member=answered >= members
+            )
+
+    def note_gone_members(self) -> None:
+        """Lets the next server know how many members this one has stopped waiting for."""
+        absences = self.saved.absences
+        if self.membership.waits_a_round and self.membership.members is not None and absences.opened_at is not None:
+            absences.gone = self.membership.count_gone(self.now)
 
     def asks_every_silo(self) -> bool:
         """Whether each round is meant to have an update of every member."""

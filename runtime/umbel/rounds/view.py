@@ -12,8 +12,9 @@ from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
     EPOCHS_LOST,
     POOL_TOO_SMALL,
-    attendance_warnings,
     describe_lost_epochs,
+    late_evaluation_warnings,
+    missing_silo_warnings,
     warnings_of,
 )
 
@@ -47,6 +48,7 @@ class View:
     evaluation_timeout: float = 0.0
     rounds_without_a_silo: int = 0  # with the next: in a row, and 0 unless every round asks every silo
     rounds_with_late_evaluations: int = 0
+    lost_rounds: int = 0  # whose epochs the model lacks since a restore
 
 
 def view_of(state: State, now: float) -> View:
@@ -73,6 +75,7 @@ def view_of(state: State, now: float) -> View:
         evaluation_timeout=state.settings.evaluation_timeout,
         rounds_without_a_silo=state.saved.attendance.rounds_without_a_silo,
         rounds_with_late_evaluations=state.saved.attendance.late_evaluations_in_a_row,
+        lost_rounds=state.saved.lost_rounds,
     )
 
 
@@ -96,7 +99,8 @@ def _collect_warnings(state: State) -> dict[str, str]:
     warnings = warnings_of(
         state.job, saved.partial_work, saved.stopping, timeout=settings.timeout, ended=ended, initial=saved.initial
     )
-    warnings |= attendance_warnings(saved.attendance, settings.timeout, settings.evaluation_timeout, ended=ended)
+    warnings |= missing_silo_warnings(saved.absences, saved.attendance, saved.committed, settings.timeout, ended=ended)
+    warnings |= late_evaluation_warnings(saved.attendance, settings.evaluation_timeout, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)
     if _lacks_unspent_devices(state):

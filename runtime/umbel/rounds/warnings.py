@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import LOSS
+from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.initial_evaluation import InitialEvaluation
@@ -31,6 +32,7 @@ IF_EARLY = "If that round is early, try a lower learning rate, in the silos or i
 STREAK_ROUNDS = 3
 STREAK_UPDATES = 6
 MISSED_IN_A_ROW = 2  # one missed round or evaluation may be an accident
+MISSED_ONE_IN = 10  # rounds; a running job that misses a silo this often warns, also if not in a row
 
 
 @dataclass(slots=True)
@@ -58,6 +60,11 @@ class UpdateCounts:
             self.timeout_too_short = True
         if not outcomes.full:
             self.had_no_full_update = True
+
+    def forget_streak(self) -> None:
+        self.streak_rounds = 0
+        self.streak_updates = 0
+        self.timeout_too_short = False
 
 
 def warnings_of(
@@ -97,22 +104,41 @@ def warnings_of(
     return warnings
 
 
-def attendance_warnings(
-    counts: MissedRounds, timeout: float, evaluation_timeout: float, *, ended: bool
+def missing_silo_warnings(
+    absences: Absences, streak: MissedRounds, committed: int, timeout: float, *, ended: bool
 ) -> dict[str, str]:
-    """Returns the warnings about silos that miss rounds or evaluations, by their kinds. They go when the cause does."""
+    """Returns the warning about rounds without a silo. At the job's end, one such round is enough for it."""
+    incomplete = absences.incomplete_rounds
+    of_rounds = f"{'the last ' if absences.rounds < committed else ''}{absences.rounds:,}"
+    count = f"{incomplete:,} of {of_rounds} round{'s' * (absences.rounds > 1)} lacked a silo"
+    if not ended and streak.rounds_without_a_silo >= MISSED_IN_A_ROW:
+        # If the quorum needs the slow silo, rounds take several attempts, but none lacks it.
+        causes = f"round after round, {_describe_streak(streak, timeout)}"
+        return {SILOS_MISSING: f"{count}; {causes}" if incomplete else causes}
+    is_frequent = incomplete >= MISSED_IN_A_ROW and incomplete * MISSED_ONE_IN >= absences.rounds
+    if not incomplete or not (ended or is_frequent):
+        return {}
+    late = absences.late_rounds
+    parts = [count]
+    if late:
+        parts.append(f"in {late:,}, a silo was still training when spec.rounds.timeoutSeconds had passed")
+    if incomplete > late:
+        parts.append(f"in {incomplete - late:,}, a silo was absent or sent no usable update")
+    return {SILOS_MISSING: "; ".join(parts)}
+
+
+def _describe_streak(streak: MissedRounds, timeout: float) -> str:
+    causes = []
+    if streak.slow:
+        causes.append(f"{_silos(streak.slow)} not finish in {timeout:.0f} s: raise spec.rounds.timeoutSeconds")
+    if streak.absent:
+        causes.append(f"{_silos(streak.absent)} not take part: see the silos' states")
+    return "; ".join(causes)
+
+
+def late_evaluation_warnings(counts: MissedRounds, evaluation_timeout: float, *, ended: bool) -> dict[str, str]:
+    """Returns the warning about silos that miss evaluations. While the job runs, it goes when its cause does."""
     warnings = {}
-    # At the end, the job's table of silos says which of them have missed rounds.
-    if not ended and counts.rounds_without_a_silo >= MISSED_IN_A_ROW:
-        causes = []
-        if counts.slow:
-            causes.append(f"{_silos(counts.slow)} not finish in {timeout:.0f} s: raise spec.rounds.timeoutSeconds")
-        if counts.absent:
-            causes.append(
-                f"{_silos(counts.absent)} not take part: see the silos' states, and for a link that keeps dropping, "
-                "raise spec.rounds.timeoutSeconds, of which a tenth is waited"
-            )
-        warnings[SILOS_MISSING] = f"round after round, {'; '.join(causes)}"
     remedy = "raise spec.evaluation.timeoutSeconds"
     if ended and counts.late_evaluations:
         warnings[EVALUATIONS_LATE] = f"{counts.late_evaluations:,} of the evaluations lacked a late silo; {remedy}"

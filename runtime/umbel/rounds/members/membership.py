@@ -1,9 +1,14 @@
 """Keeps the list of a job's members and their sessions, and says how long a missing member is waited for.
 
-A link that breaks is usually back soon, and the silo trains on meanwhile. So a silo counts as gone only one *patience*
-after its session has ended: a tenth of the round's timeout, and at least `GONE_AFTER`. The patience counts from the
-start of the absence, so a dead silo delays the job once, and not in every round. Time in which no silo at all was
-connected is given back when the first one returns, since the others are probably about to follow.
+A link that breaks is usually back soon, and the silo trains on meanwhile. So a silo counts as gone only some time after
+its session has ended. That time is the longer of two waits:
+
+- The *patience* is a tenth of the round's timeout, and at least `GONE_AFTER`.
+- The *round wait* applies where every round asks every silo. It is as long as the last round with every silo took, and
+  at most one timeout. Without it, the others would hurry through many short rounds while the slowest silo is away.
+
+Both count from the start of the absence, so a dead silo delays the job once, and not in every round. They are paused
+while no silo at all is connected, since the others probably follow the first one that returns.
 
 There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
 client has given up, or keeps crashing, gets only the minimum. And one that is connected but still loads its data gets a
@@ -64,15 +69,20 @@ class Membership:
     patient = True  # whether an absent member is expected back with its work; devices and virtual clients are not
     timeout = 0.0  # with ``patience``: those of `RoundSettings`
     patience = 0.0
+    waits_a_round = False  # whether the round wait applies
+    full_round_seconds: float | None = None  # with the next: see `Absences`
+    gone_before_restart: int | None = None
 
     def __init__(self, members: frozenset[str] | None, now: float) -> None:
         self.members = members
+        self._first_members = members or frozenset()
         self.sessions: dict[str, ConnectedMember] = {}
         self._newest: dict[str, int] = {}  # also of silos that have left, so that no older session can take over
         self._absent_since: dict[str, float] = dict.fromkeys(members or (), now)
         self._queued: frozenset[str] = frozenset()
         self._loading: dict[str, LoadingMember] = {}
         self._gave_up: set[str] = set()
+        self._left_while_training: set[str] = set()
         self._restarts: Counter[str] = Counter()
         self._all_absent_since: float | None = None
 
@@ -128,6 +138,12 @@ class Membership:
     def mark_spent(self, silo: str) -> None:
         """Notes that a member has no participations left. Only devices of a pool have such a bound."""
 
+    def note_leaving(self, silo: str, *, was_training: bool) -> None:
+        if was_training:
+            self._left_while_training.add(silo)
+        else:
+            self._left_while_training.discard(silo)
+
     def leave(self, silo: str, session: int, now: float) -> None:
         """End a session. Nothing happens if a newer one has replaced it."""
         if self._is_current(silo, session):
@@ -162,6 +178,8 @@ class Membership:
         removed = [(silo, s.number) for silo, s in sorted(self.sessions.items()) if silo not in members]
         for silo, _ in removed:
             del self.sessions[silo]
+        if self.members is None:
+            self._first_members = members
         known = self.members or frozenset()
         for silo in members - known:
             self._absent_since.setdefault(silo, now)
@@ -277,7 +295,46 @@ class Membership:
     def _gone_at(self, silo: str) -> float:
         """Returns the time from which an absent member is no longer waited for."""
         patience = max(GONE_AFTER, self.patience if self.may_return(silo) else 0.0)
-        return max(self._absent_since.get(silo, -math.inf) + patience, self._loading_ends_at(silo))
+        patience_ends_at = self._absent_since.get(silo, -math.inf) + patience
+        return max(patience_ends_at, self._round_wait_ends_at(silo), self._loading_ends_at(silo))
+
+    def _round_wait_ends_at(self, silo: str) -> float:
+        loading = self._loading.get(silo)
+        crashes_while_loading = loading is not None and loading.tries > MAX_RESTARTS
+        if not self.waits_a_round or not self.may_return(silo) or crashes_while_loading:
+            return -math.inf
+        absent_since = self._absent_since.get(silo, -math.inf)
+        if self.full_round_seconds is not None:
+            return absent_since + min(self.full_round_seconds, self.timeout)
+        # No round has had every silo yet. A silo that only the previous server has seen may be training too.
+        may_be_training = silo in self._left_while_training or silo not in self._newest
+        return absent_since + self.timeout if may_be_training else -math.inf
+
+    def round_waits_end_at(self) -> float:
+        """Returns when the last round wait of the missing members is over."""
+        if not self.waits_a_round:
+            return -math.inf
+        # A restarted server knows how many members were gone, but not which. Once only that many have not joined it,
+        # it does not wait a round for them again.
+        unseen = self._unseen_since_restart()
+        if self.gone_before_restart is None or len(unseen) <= self.gone_before_restart:
+            unseen = frozenset()
+        awaited = (silo for silo in self._missing() if silo in self._newest or silo in unseen)
+        return max(map(self._round_wait_ends_at, awaited), default=-math.inf)
+
+    def count_gone(self, now: float) -> int:
+        """Returns how many absent members have no round wait left."""
+        if self._all_absent_since is not None:  # the waits are paused
+            now = self._all_absent_since
+        absent = (self.members or frozenset()) - self.sessions.keys()
+        unseen = self._unseen_since_restart() if self.gone_before_restart is not None else frozenset()
+        awaited = {s for s in absent if (s in self._newest or s in unseen) and now < self._round_wait_ends_at(s)}
+        gone_unseen = max(len(unseen - awaited), min(len(unseen), self.gone_before_restart or 0))
+        return len(absent - unseen - awaited) + gone_unseen
+
+    def _unseen_since_restart(self) -> frozenset[str]:
+        """Returns the members that this server began with, and that have had no session with it."""
+        return (self._first_members & (self.members or frozenset())) - self._newest.keys()
 
     def _loading_ends_at(self, silo: str) -> float:
         loading = self._loading.get(silo)

@@ -1,0 +1,42 @@
+"""What a job remembers of absent silos through a restart: how many rounds lacked one, and how long to wait for one.
+
+It holds counts and durations, and no names. `attendance` has the streaks of the latest rounds.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Absences:
+    """The record of a job in which every round asks every silo. Times are the job's active seconds."""
+
+    rounds: int = 0  # committed rounds that were counted; a state of 0.6.0 has counted none
+    incomplete_rounds: int = 0  # those that lacked the update of a listed silo
+    late_rounds: int = 0  # those in which such a silo was still training at the deadline
+    full_round_seconds: float | None = None  # how long the last round with every member took, over all its attempts
+    opened_at: float | None = None  # when the latest round was first opened
+    gone: int | None = None  # members that are no longer waited for; None before the first round
+    timeout: float = 0.0  # with the next: the timeouts under which silos were last counted as late
+    evaluation_timeout: float = 0.0
+    # The attempt that has closed last. It counts only if its commit succeeds.
+    closing_lacks_silo: bool | None = None
+    closing_seconds: float | None = None  # None unless it had every member
+
+    def note_closing(self, now: float, *, lacks_silo: bool, has_every_member: bool) -> None:
+        """A listed silo that has withdrawn, or has not approved the job yet, is lacking but is no member."""
+        self.closing_lacks_silo = lacks_silo
+        self.closing_seconds = now - self.opened_at if has_every_member and self.opened_at is not None else None
+
+    def note_commit(self, timed_out: int) -> None:
+        """``timed_out``: the number of silos that were still training at the deadline."""
+        if self.closing_lacks_silo is None:  # the round did not ask every silo
+            return
+        self.rounds += 1
+        self.incomplete_rounds += self.closing_lacks_silo
+        self.late_rounds += self.closing_lacks_silo and timed_out > 0
+        if self.closing_seconds is not None:
+            self.full_round_seconds = self.closing_seconds
+        self.closing_lacks_silo = None
+        self.closing_seconds = None
