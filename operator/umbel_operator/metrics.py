@@ -26,6 +26,7 @@ from prometheus_client.registry import Collector
 from umbel.common import failure
 from umbel.errors import UmbelError
 from umbel.server.curve import MOST_POINTS
+from umbel.server.telemetry.container_collector import register_resource_metrics
 
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", "Suspended", "Complete", "Failed")
@@ -89,6 +90,7 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_rounds_withheld_in_a_row": MetricDeclaration(
         "Committed rounds, up to the last, that each withheld a declared metric; at most 20."
     ),
+    "fl_federatedjob_rounds_lack_silos": MetricDeclaration("1 while the job warns of rounds that lacked a silo."),
     "fl_federatedjob_start_timestamp_seconds": MetricDeclaration("Unix time since when the job is active."),
     "fl_federatedjob_deadline_timestamp_seconds": MetricDeclaration(
         "Unix time when spec.activeDeadlineSeconds have passed."
@@ -170,6 +172,7 @@ class HubMetrics:
     def __init__(self, version: str) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.registry = CollectorRegistry()
+        register_resource_metrics(self.registry)
         self._of_jobs = _Jobs()
         self.registry.register(self._of_jobs)
         self._reconciles = Histogram(
@@ -189,6 +192,12 @@ class HubMetrics:
             "fl_authority_expiry_timestamp_seconds",
             "Unix time when the certificate of the hub's CA expires.",
             registry=self.registry,
+        )
+        self.ca_lost = Gauge(
+            "fl_authority_lost", "1 if the Secret with the hub's CA is missing or damaged.", registry=self.registry
+        )
+        self.watches_refused = Gauge(
+            "fl_operator_watches_refused", "Watches that the API server refuses now.", registry=self.registry
         )
         self._echo = Gauge(
             "fl_operator_watch_echo_timestamp_seconds",

@@ -6,7 +6,9 @@ from __future__ import annotations
 import json
 import signal
 import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -17,18 +19,19 @@ from journeys.hub import person
 from python_examples import run_example
 from umbel_cluster import charts
 from umbel_cluster.api import Api
+from umbel_cluster.plane import kubectl
 from umbel_cluster.ports import free_port
 from umbel_cluster.rest import UMBEL
 
 import umbel
 from umbel import submitting
-from umbel_operator.cli import following
-from umbel_operator.cli.submit import download, jobs
+from umbel_operator.cli import following, outage_retrier
+from umbel_operator.cli.submit import download
 from umbel_operator.cli.submit.progress import JobProgress
-from umbel_operator.conditions import Condition, merge
-from umbel_operator.kube import ApiError
+from umbel_operator.conditions import Condition, merge, timestamp
+from umbel_operator.kube import Kube
 
-from .hub import install, manifest
+from .hub import install, manifest, until
 from .proxy import Cut, Proxy, kubeconfig_for
 
 pytestmark = pytest.mark.api
@@ -55,6 +58,7 @@ def author(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]
 def as_author(author: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBECONFIG", str(author))
     monkeypatch.setattr(following, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(outage_retrier, "PAUSE_SECONDS", 0.02)
 
 
 def job_named(name: str, **spec: Any) -> umbel.Job:
@@ -194,9 +198,79 @@ def test_a_timeout_ends_only_the_waiting(api: Api) -> None:
         job.wait(timeout=-1)
 
 
-async def test_an_outage_is_not_waited_out_after_the_timeout() -> None:
-    with pytest.raises(ApiError):
-        await jobs._despite_outages(AsyncMock(side_effect=[ApiError(503, "Unavailable", "down"), None]), deadline=0)
+def test_a_pipeline_waits_through_a_restart_of_the_api_server(
+    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, copying: AsyncMock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    written = manifest("unused", ["a", "b", "c"])
+    owner = api.client.find("/api/v1/namespaces/default/serviceaccounts/ada") or {}
+    owners = [{"apiVersion": "v1", "kind": "ServiceAccount", "name": "ada", "uid": owner["metadata"]["uid"]}]
+    written["metadata"] = {"generateName": "nightly-", "ownerReferences": owners, "resourceVersion": "7"}
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(written))
+    job = umbel.submit(tmp_path)
+    assert job.name != umbel.submit(tmp_path).name
+    assert stored(api, job.name)["metadata"]["ownerReferences"] == owners
+
+    is_waiting = threading.Event()
+    monkeypatch.setattr(JobProgress, "show", lambda *_: is_waiting.set())
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(job.wait, out=tmp_path / "run", timeout=600)
+        assert is_waiting.wait(120)
+        api.restart_apiserver()
+        complete(api, job.name)
+        assert run.result().outcome == "Complete"
+    assert "API server is unavailable" in capsys.readouterr().err
+
+
+def test_a_wrong_role_ends_a_wait_without_any_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    job = umbel.submit(job_named("moved"))
+    job.namespace = "kube-system"  # where the author has no role
+    monkeypatch.setattr(JobProgress, "notify", lambda _, notice: pytest.fail(notice))
+    with pytest.raises(umbel.UmbelError, match="role umbel-job-author"):
+        job.wait()
+
+
+def test_an_author_learns_that_the_operator_has_stopped(api: Api) -> None:
+    job = umbel.submit(job_named("forgotten"))
+    status = {
+        "conditions": merge((), [Condition("Progressing", "True", "Training")], 1, 1e9),
+        "hubNamespace": "default",
+    }
+    assert api.client.status("PATCH", f"{JOBS}/forgotten/status", {"status": status}) == 200
+    lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "umbel-operator"}}
+    roles = charts.rendered(charts.HUB, "--namespace=default", "--show-only=templates/heartbeat-readers.yaml")
+
+    def renewed(seconds_ago: float) -> str:
+        spec = {"renewTime": timestamp(time.time() - seconds_ago).replace("Z", ".000000Z")}
+        return json.dumps({"apiVersion": "v1", "kind": "List", "items": [*roles, {**lease, "spec": spec}]})
+
+    api.kubectl("apply", "--filename=-", input=renewed(3.5 * 3600))
+    try:
+        until(lambda: "this status is at least 3" in job.status(), "the age")
+        api.kubectl("apply", "--filename=-", input=renewed(-3600))
+        assert "warning" not in job.status()
+    finally:
+        api.kubectl("delete", "--filename=-", input=renewed(0))
+
+
+async def test_a_kubeconfig_gives_the_identity_that_kubectl_has(api: Api, tmp_path: Path) -> None:
+    config = json.loads(api.kubectl("config", "view", "--flatten", "--output=json"))
+    impersonated = {
+        "as": "grace",
+        "as-uid": "7",
+        "as-groups": ["a", "b"],
+        "as-user-extra": {"example.org/x": ["1", "2"]},
+    }
+    config["users"][0]["user"] |= impersonated
+    (tmp_path / "config").write_text(json.dumps(config))
+    expected = json.loads(kubectl(tmp_path / "config", "auth", "whoami", "--output=json"))["status"]
+    kube = Kube.from_kubeconfig(tmp_path / "config")
+    try:
+        review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
+        answer = await kube.request("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", body=review)
+    finally:
+        await kube.close()
+    assert answer["status"] == expected
+    assert expected["userInfo"]["username"] == "grace"
 
 
 def test_only_the_same_job_reuses_a_directory(api: Api, tmp_path: Path, copying: AsyncMock) -> None:

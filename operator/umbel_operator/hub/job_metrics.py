@@ -9,6 +9,7 @@ from umbel.aggregation.release import UNDECLARED
 from umbel.common.failure import REASONS
 from umbel.manifest.checks.programs import runs_program
 from umbel.rounds import reasons as rounds
+from umbel.rounds.warnings import SILOS_MISSING
 from umbel.server.curve import Point, curve_of
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
@@ -113,6 +114,7 @@ def _rounds(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[tupl
         yield _without_labels("rounds_target"), total
     yield _without_labels("rounds_abandoned_in_a_row"), abandoned_in_a_row(history)
     yield _without_labels("rounds_withheld_in_a_row"), withheld_in_a_row(history)
+    yield _without_labels("rounds_lack_silos"), float(SILOS_MISSING in (status.get("warnings") or {}))
 
 
 def abandoned_in_a_row(history: Iterable[Mapping[str, Any]]) -> int:

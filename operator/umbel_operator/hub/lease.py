@@ -22,8 +22,8 @@ from collections import deque
 
 from umbel.errors import CliError
 from umbel_operator import logs, names
-from umbel_operator.conditions import seconds
-from umbel_operator.health import DEAF_SECONDS, HEARTBEAT
+from umbel_operator.conditions import seconds, timestamp
+from umbel_operator.health import DEAF_SECONDS, HEARTBEAT, IDLE_SINCE
 from umbel_operator.kube import LEASE, ApiError, Kube, Object
 from umbel_operator.kube.kubeconfig import AccessError
 
@@ -42,12 +42,13 @@ class OperatorLease:
     """The Lease as one operator sees it.
 
     ``acquired``: is set once this operator is the holder. ``echoed``: when the watch last returned one of its latest
-    renewals, by the monotonic clock.
+    renewals, by the monotonic clock. ``idle_since``: the Unix time since when it cannot reconcile, for `umbel status`.
     """
 
     def __init__(self, kube: Kube, namespace: str) -> None:
         self.acquired = asyncio.Event()
         self.echoed = time.monotonic()
+        self.idle_since: float | None = None
         self._kube = kube
         self._namespace = namespace
         self._identity = f"{socket.gethostname()}_{os.getpid()}_{secrets.token_hex(4)}"
@@ -110,7 +111,8 @@ class OperatorLease:
         spec = {"holderIdentity": self._identity, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renewal}
         try:
             if version:
-                patch = {"metadata": {**metadata, "resourceVersion": version}, "spec": spec}
+                annotations = {IDLE_SINCE: self.idle_since and timestamp(self.idle_since)}  # None removes it
+                patch = {"metadata": {**metadata, "annotations": annotations, "resourceVersion": version}, "spec": spec}
                 written = await self._kube.patch(LEASE, HEARTBEAT, self._namespace, patch)
             else:
                 lease = {"apiVersion": LEASE.api_version, "kind": LEASE.kind, "metadata": metadata, "spec": spec}

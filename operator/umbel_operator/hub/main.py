@@ -57,13 +57,14 @@ async def serve(
 
     def text() -> bytes:
         metrics.echoed(time.time() - (time.monotonic() - lease.echoed))
+        metrics.watches_refused.set(len(kube.refused_watches))
         return metrics.text()
 
     def is_ready() -> bool:
         return has_ca.is_set() and lease.alive()
 
     async def operate() -> None:
-        ca = await _until_it_works(lambda: signing.load_or_create(kube, settings), settings, stop)
+        ca = await _until_it_works(lambda: _load_ca(kube, settings, lease, metrics), settings, stop)
         if ca is None:
             return
         loops = JobLoops()
@@ -72,7 +73,7 @@ async def serve(
         context = HubContext(kube, ca, silos, clients, settings, metrics, loops.turns)
         stack.push_async_callback(context.admin.close)
         # Every replica is behind the Services, so one that waits for the Lease has to answer silos too.
-        work = [keep_gauges(loops, context), signing.keep(kube, settings, ca, loops.ca_changed)]
+        work = [keep_gauges(loops, context), signing.keep(kube, settings, ca, loops.ca_changed, metrics.ca_lost.set)]
         if joining is not None and listening is not None:
             service = JoinService(
                 JoinApi(kube, joining.api_url, joining.api_authorities), ca, settings, metrics.registry
@@ -94,6 +95,19 @@ async def serve(
         stack.push_async_callback(lease.release)
         # The Lease is held also without a CA: `umbel hub restore` has to see that an operator would start its jobs.
         await _run(operate(), [lease.run(), lease.listen()], stop)
+
+
+async def _load_ca(kube: Kube, settings: HubSettings, lease: OperatorLease, metrics: HubMetrics) -> signing.HubCA:
+    """An operator without a CA renews its Lease and looks alive. So its metrics and its Lease have to tell of that."""
+    try:
+        ca = await signing.load_or_create(kube, settings)
+    except Exception as error:
+        metrics.ca_lost.set(signing.is_loss(error))
+        lease.idle_since = lease.idle_since or kube.now()
+        raise
+    metrics.ca_lost.set(False)
+    lease.idle_since = None
+    return ca
 
 
 async def _lead(

@@ -23,6 +23,7 @@ RECONCILED: Final = "Reconciled"
 # Reasons of Progressing.
 STARTING: Final = "Starting"
 TRAINING: Final = "Training"
+SERVER_NOT_ANSWERING: Final = "ServerNotAnswering"  # also a reason of ServerReady
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
 TOO_MANY_DENIALS: Final = "too many silos have denied the job"  # begins a message of that reason, for `umbel status`
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"

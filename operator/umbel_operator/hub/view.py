@@ -12,6 +12,7 @@ from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.admission import JobAdmission
 from umbel_operator.hub.planning.job_stage import JobStage
+from umbel_operator.hub.planning.silence import Silence, find_silence
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos.participants import SiloStatus
 
@@ -41,6 +42,10 @@ class JobView:
     @property
     def members(self) -> frozenset[str]:
         return frozenset(silo.participant.name for silo in self.silos if silo.member)
+
+    @property
+    def silence(self) -> Silence | None:
+        return find_silence(self.obj, self.observed, self.now) if self.stage.server_runs else None
 
     def client(self, silo: str) -> str:
         """Returns the name of the silo's FederatedClient."""

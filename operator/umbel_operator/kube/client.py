@@ -97,10 +97,12 @@ class Kube:
     """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`.
 
     ``check_write`` gets the path of each request other than GET just before it is sent, and may raise ApiError.
+    ``refused_watches``: the paths whose watches the server refuses now.
     """
 
     def __init__(self, read: Callable[[], Access], changed: Callable[[], object] = lambda: None) -> None:
         self.check_write: Callable[[str], None] = lambda _: None
+        self.refused_watches: set[str] = set()
         self._connection = ApiConnection(read, changed)
         self._slots = asyncio.Semaphore(CALLS_AT_ONCE)
         self._server_lead: float | None = None  # how far the server's clock is ahead of the monotonic clock
@@ -264,6 +266,8 @@ class Kube:
                     since = time.monotonic()
             except (ApiError, AccessError) as error:
                 status = getattr(error, "status", 0)
+                if status in (401, 403, 404):
+                    self.refused_watches.add(kind.path(namespace))
                 if status in (401, 403, 404) and status != refused:
                     refused = status
                     logs.warning("the API server refuses a watch", kind=kind.kind, error=str(error))
@@ -389,6 +393,7 @@ class Kube:
                     self._connection.forget()
                 if response.status >= 400:
                     raise error_of(response, await response.text())
+                self.refused_watches.discard(kind.path(namespace))
                 async for line in _lines(response):
                     event = json.loads(line)
                     if event["type"] == "ERROR":

@@ -166,7 +166,16 @@ def _session_options(reach: Access) -> dict[str, Any]:
         request.server_hostname = reach.server_name
         return await send(request)
 
-    middlewares = (without_password, with_hop, *([named] if reach.server_name else []))
+    async def impersonating(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+        request.headers.extend(reach.impersonation)  # the package's dict of headers could hold only one group
+        return await send(request)
+
+    middlewares = (
+        without_password,
+        *([impersonating] if reach.impersonation else []),
+        with_hop,
+        *([named] if reach.server_name else []),
+    )
     return {"trust_env": False, "proxy": reach.proxy, "middlewares": middlewares}
 
 

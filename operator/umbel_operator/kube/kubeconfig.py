@@ -17,14 +17,12 @@ The package is imported only when it is needed, because that takes half a second
 from __future__ import annotations
 
 import base64
-import json
 import os
-import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import yaml
 
@@ -34,17 +32,21 @@ from umbel.manifest import document
 from umbel.manifest.errors import JobError
 from umbel.manifest.text import read_text
 from umbel.wire import proxies
+from umbel_operator.kube.credential_plugin import PluginError, run_plugin
 
 # Fields of a kubeconfig that run a program or name another file.
 REACHING = ("exec", "auth-provider", "tokenFile", "client-certificate", "client-key", "certificate-authority")
 FILES = ("certificate-authority", "client-certificate", "client-key", "tokenFile")  # relative to the kubeconfig
 POD_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-EXEC_SECONDS = 60
 
 
 class AccessError(UmbelError):
     """Raised when a kubeconfig cannot be used. The message is one line that names the file, what is wrong with it, and
     what would be right."""
+
+
+class _UnusableUser(Exception):
+    """Umbel cannot call the API server as the user that kubectl would be."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +55,7 @@ class Access:
 
     ``authorities``: PEM, None for the system's. ``certificate``, ``key``: PEM of a client certificate. ``namespace``:
     the default namespace. ``proxy``: URL of the proxy that leads to the server. ``context``: its name in a kubeconfig.
+    ``impersonation``: the headers that make each request another user's.
     """
 
     server: str
@@ -65,6 +68,7 @@ class Access:
     server_name: str | None = None
     proxy: str | None = None
     context: str | None = field(default=None, compare=False)
+    impersonation: tuple[tuple[str, str], ...] = ()
 
     @property
     def without_token(self) -> Access:
@@ -135,8 +139,11 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
             server_name=cluster.get("tls-server-name"),
             proxy=_proxy(server, cluster.get("proxy-url")),
             context=context,
-            **_credentials(user),
+            impersonation=_impersonation_headers(user),
+            **_credentials(user, cluster),
         )
+    except (PluginError, _UnusableUser) as error:
+        raise AccessError(f"{told}: {error}") from None
     except FileNotFoundError as error:
         otherwise = "" if isinstance(paths, Path) else ", or set KUBECONFIG"  # a named file overrides the variable
         raise AccessError(f"{error.filename}: no such file; name a kubeconfig{otherwise}") from None
@@ -163,6 +170,9 @@ class _Config:
             for entry in said.get(group) or ():
                 found = dict(entry[group[:-1]] or {})
                 files = {name: str(path.parent / found[name]) for name in FILES if found.get(name)}
+                command = (found.get("exec") or {}).get("command") or ""
+                if os.sep in command and (path.parent / command).exists():  # kubectl looks beside the kubeconfig
+                    found["exec"] = {**found["exec"], "command": str(path.absolute().parent / command)}
                 self._entries.setdefault((group, entry["name"]), {**found, **files})
 
     @property
@@ -208,38 +218,54 @@ def _data(entry: Mapping[str, Any], name: str) -> str | None:
     return None if encoded is None else base64.b64decode(encoded).decode()
 
 
-def _credentials(user: Mapping[str, Any]) -> dict[str, str | None]:
-    """Returns token and certificate by their names in `Access`."""
-    found = {"certificate": _data(user, "client-certificate"), "key": _data(user, "client-key")}
-    if user.get("tokenFile"):
-        return {**found, "token": Path(user["tokenFile"]).read_text().strip()}
+def _credentials(user: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[str, str | None]:
+    """Returns token and certificate by their names in `Access`. As for kubectl, written ones come before a plugin."""
+    token = Path(user["tokenFile"]).read_text().strip() if user.get("tokenFile") else str(user.get("token") or "")
+    certificate = _data(user, "client-certificate")
+    key = _data(user, "client-key")
+    if token or (certificate and key):
+        return {"token": token or None, "certificate": certificate, "key": key}
     if user.get("exec"):
-        return {**found, **_from_plugin(user["exec"])}
-    return {**found, "token": str(user["token"]) if user.get("token") else None}
+        return run_plugin(user["exec"], _describe_cluster(cluster))
+    if user.get("auth-provider"):
+        return {"token": _id_token(user["auth-provider"])}
+    if user.get("username") or user.get("password"):
+        raise _UnusableUser("username: Umbel sends no passwords; use a token, a certificate or a plugin under exec")
+    return {"certificate": certificate, "key": key}
 
 
-def _from_plugin(plugin: Mapping[str, Any]) -> dict[str, str | None]:
-    """Runs a cloud's credential plugin, which prints a token, a client certificate, or both."""
-    from kubernetes.aio.config.exec_provider import ExecProvider
-    from kubernetes.aio.config.kube_config import ConfigNode
+def _id_token(provider: Mapping[str, Any]) -> str:
+    """Umbel does not refresh the token: that would use up the refresh token, which kubectl keeps in the same file."""
+    if provider.get("name") != "oidc":
+        raise _UnusableUser(f"auth-provider: {provider.get('name')} is not supported; use its plugin under exec")
+    token = (provider.get("config") or {}).get("id-token")
+    if not token:
+        raise _UnusableUser("auth-provider: has no id-token; run a kubectl command, which fetches one")
+    return str(token)
 
-    provider = ExecProvider(ConfigNode("exec", plugin))
-    command = provider.args
-    info = {"apiVersion": provider.api_version, "kind": "ExecCredential", "spec": {"interactive": False}}
-    try:
-        done = subprocess.run(
-            command,
-            env={**provider.env, "KUBERNETES_EXEC_INFO": json.dumps(info)},
-            capture_output=True,
-            timeout=EXEC_SECONDS,
-            check=True,
-        )
-    except (OSError, subprocess.SubprocessError) as error:
-        said = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip()[-300:]
-        raise ValueError(f"the credential plugin {command[0]} failed: {said or error}") from None
-    status = json.loads(done.stdout)["status"]
-    names = {"token": "token", "certificate": "clientCertificateData", "key": "clientKeyData"}
-    found = {own: str(status[name]) for own, name in names.items() if status.get(name)}
-    if "token" not in found and not {"certificate", "key"} <= found.keys():
-        raise ValueError(f"the credential plugin {command[0]} gave neither a token nor a certificate with its key")
-    return dict(found)
+
+def _describe_cluster(cluster: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the cluster as an ExecCredential has it."""
+    extensions = {entry["name"]: entry.get("extension") for entry in cluster.get("extensions") or ()}
+    fields = {
+        name: cluster.get(name) for name in ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
+    }
+    fields["certificate-authority-data"] = base64.b64encode(
+        (_data(cluster, "certificate-authority") or "").encode()
+    ).decode()
+    fields["config"] = extensions.get("client.authentication.k8s.io/exec")
+    return {name: value for name, value in fields.items() if value}
+
+
+def _impersonation_headers(user: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+    lists = {"Group": user.get("as-groups") or []}
+    lists |= {f"Extra-{quote(key, safe='')}": values for key, values in (user.get("as-user-extra") or {}).items()}
+    if not all(isinstance(values, list) for values in lists.values()):
+        raise _UnusableUser("as-groups and each entry of as-user-extra must be lists; write them as [NAME]")
+    headers = [(name, user[key]) for name, key in (("User", "as"), ("Uid", "as-uid")) if user.get(key)]
+    headers += [(name, value) for name, values in lists.items() for value in values]
+    if headers and not user.get("as"):
+        raise _UnusableUser("as: is missing, and as-uid, as-groups and as-user-extra need it; name the user")
+    if not all(str(value).isprintable() for _, value in headers):
+        raise _UnusableUser("as: a name has a line break or a control character; remove it")
+    return tuple((f"Impersonate-{name}", str(value)) for name, value in headers)

@@ -90,11 +90,47 @@ def test_a_plugin_gets_its_environment_and_may_write_much_and_give_both(tmp_path
 
 
 def test_a_plugin_that_hangs_or_has_no_command_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("umbel_operator.kube.kubeconfig.EXEC_SECONDS", 0.1)
+    monkeypatch.setattr("umbel_operator.kube.credential_plugin.EXEC_SECONDS", 0.1)
     with pytest.raises(AccessError, match="timed out"):
         kubeconfig(written(tmp_path / "c", plugin({}, "import signal; signal.pause()")))
     with pytest.raises(AccessError, match="missing key 'command'"):
         kubeconfig(written(tmp_path / "c", {"exec": {"apiVersion": "v1"}}))
+
+
+def test_a_plugins_prompt_is_shown_while_it_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = tmp_path / "terminal"
+    code = f"print('open this page', file=sys.stderr)\nwhile 'this page' not in open({str(terminal)!r}).read(): pass"
+    with terminal.open("w") as stream, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", stream)
+        assert kubeconfig(written(tmp_path / "c", plugin({"token": "t"}, code))).token == "t"
+    assert terminal.read_text() == "open this page\n"
+
+
+@pytest.mark.parametrize(
+    "user",
+    [
+        {"auth-provider": {"name": "oidc", "config": {"id-token": "right"}}},
+        {"token": "right", **plugin({"token": "t"})},
+    ],
+)
+def test_the_token_is_the_one_that_kubectl_sends(user: dict[str, Any], tmp_path: Path) -> None:
+    assert kubeconfig(written(tmp_path / "c", user)).token == "right"
+
+
+@pytest.mark.parametrize(
+    ("user", "message"),
+    [
+        ({"auth-provider": {"name": "gcp"}}, "gcp is not supported"),
+        ({"auth-provider": {"name": "oidc"}}, "has no id-token"),
+        ({"username": "a", "password": "b"}, "sends no passwords"),
+        ({"token": "t", "as-groups": ["a"]}, "as: is missing"),
+        ({"token": "t", "as": "a", "as-groups": "admins"}, "must be lists"),
+        ({"token": "t", "as": "a\n"}, "line break"),
+    ],
+)
+def test_an_identity_that_cannot_be_followed_is_refused(user: dict[str, Any], message: str, tmp_path: Path) -> None:
+    with pytest.raises(AccessError, match=message):
+        kubeconfig(written(tmp_path / "c", user))
 
 
 def test_a_certificate_may_be_in_a_file_beside_the_kubeconfig(tmp_path: Path) -> None:

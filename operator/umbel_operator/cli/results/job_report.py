@@ -46,7 +46,9 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     if shown and silos:  # the server's manifest lacks those that it has never admitted
         shown["silos"] = str(len(silos))
     status = (live or {}).get("status") or {}
-    warnings = find(status.get("conditions"), TRAINING_WARNING).get("message", "").splitlines()
+    # The condition's message may be cut, and an older operator writes only that.
+    in_condition = find(status.get("conditions"), TRAINING_WARNING).get("message", "").splitlines()
+    warnings = list(status.get("warnings", {}).values()) or in_condition
     report = Report(
         volume.job, outcome, reason, total, shown, rounds, energy, silos=silos, scaling=scaling, warnings=warnings
     )

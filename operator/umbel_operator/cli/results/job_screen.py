@@ -36,6 +36,21 @@ NEXT = {
     reasons.WAITING_FOR_SILOS: "ask the administrators of the silos that are not connected",
     "Pending": "if this lasts, ask the hub's administrator whether the operator runs",
 }
+FOR_SERVER = {  # by the reason of ServerReady
+    "ImagePullBackOff": "push the image or create its pull secret; for another image, apply a new job",
+    "OOMKilled": "raise spec.server.resources.limits.memory of this job",
+    "CrashLoopBackOff": "umbel logs {job} shows why the server ends",
+    reasons.VERSION_MISMATCH: "build the image again, delete the job and apply it again",
+    reasons.SERVER_NOT_ANSWERING: "umbel logs {job} shows whether it trains; tell the hub's administrator",
+}
+FOR_OTHER_SERVER_FAULTS = "the job needs its server first; kubectl describe statefulset,pod -l umbel.dev/job={job}"
+FOR_SILOS = {  # by the reason of a silo's row
+    "ImagePullBackOff": "silos cannot pull spec.app.image; ask their administrators about access to its registry",
+    reasons.SILO_SUSPENDED: "ask the hub's administrator, who has suspended silos of this job",
+    reasons.NOT_ADMITTED: "ask the hub's administrator to let this namespace use the job's silos",
+    **dict.fromkeys((reasons.NO_SUCH_SILO, "UnknownDataset"), "correct spec.silos; see `umbel silo list`"),
+}
+WITHOUT_OPERATOR = "ask the hub's administrator to run `umbel hub status`"
 FOLLOW = "umbel status {job} --wait follows the job to its end"
 AFTER_DENIALS = "the job has no quorum without the silos that denied it; ask their administrators, or delete the job"
 SCRIPT_RULE = "a silo runs a script only if policy.scripts in its site file allows it with its arguments"
@@ -50,6 +65,8 @@ def headline(job: Object, metrics: str = "") -> str:
     why = [condition.get("reason") if state == reasons.FAILED else "", condition.get("message")]
     progress = (status.get("round") or {}).get("progress") or ""
     progress = f", {progress}{' rounds' if '/' in progress else ''}" if progress else ""
+    if _has_script(job) and not ended:  # its own loop decides, and the total is only a cap
+        progress = progress.replace("/", " of at most ")
     if metrics:
         progress += f", {metrics}"
     return _printable(": ".join(filter(None, [state + progress, *why])))
@@ -63,19 +80,27 @@ def times_left(job: Object, now: float) -> str:
         left = seconds(open_round[field]) - now if field in open_round else 0.0
         return left if left > 0 else None
 
-    spec = job["spec"]
-    may_end_early = bool(spec.get("app", {}).get("script") or spec.get("rounds", {}).get("stopWhen", {}).get("metric"))
-    return describe_times_left(seconds_until("deadline"), seconds_until("expectedEnd"), may_end_early=may_end_early)
+    # Nobody knows how many epochs a script has left, so the time until its cap would be no estimate.
+    to_end = None if _has_script(job) else seconds_until("expectedEnd")
+    may_end_early = bool(job["spec"].get("rounds", {}).get("stopWhen", {}).get("metric"))
+    return describe_times_left(seconds_until("deadline"), to_end, may_end_early=may_end_early)
 
 
-def lines(job: Object, *, now: float | None = None, all_silos: bool = False) -> Iterator[str]:
+def _has_script(job: Object) -> bool:
+    return bool(job["spec"].get("app", {}).get("script"))
+
+
+def lines(job: Object, *, now: float | None = None, all_silos: bool = False, age: str = "") -> Iterator[str]:
+    """``age``: from `describe_status_age`."""
     meta = job["metadata"]
     status = job.get("status") or {}
     rows = (status.get("silos") or {}).get("rows") or []
     yield _labeled("job", f"{meta['namespace']}/{meta['name']}")
     yield _labeled("state", headline(job))
     times = times_left(job, time.time() if now is None else now)
-    if times:
+    if age:
+        yield _labeled("warning", age)
+    elif times:
         yield _labeled("time", times)
     yield from (_labeled("metric", line) for line in _learning(status))
     yield from (_labeled("updates", line) for line in _cut_short(status))
@@ -85,9 +110,27 @@ def lines(job: Object, *, now: float | None = None, all_silos: bool = False) -> 
     if rows:
         yield from ("", *_table(rows, len(rows) if all_silos else SILOS_SHOWN), "")
     yield from (_labeled("warning", line) for line in warnings(job))
-    denied = find(status.get("conditions"), reasons.PROGRESSING).get("message", "").startswith(reasons.TOO_MANY_DENIALS)
-    advice = AFTER_DENIALS if denied else NEXT.get(job_state(job), FOLLOW)
-    yield _labeled("next", advice.format(job=meta["name"]))
+    yield _labeled("next", WITHOUT_OPERATOR if age else choose_advice(job).format(job=meta["name"]))
+
+
+def choose_advice(job: Object) -> str:
+    """Returns what to do about the first thing that holds the job up. ``{job}`` in it stands for the job's name."""
+    status = job.get("status") or {}
+    conditions = status.get("conditions")
+    state = job_state(job)
+    if state in (reasons.COMPLETE, reasons.FAILED):
+        return NEXT[state]
+    # Neither an approval nor a silo helps a job whose server cannot run.
+    server = find(conditions, reasons.SERVER_READY)
+    if server.get("status") == "False" and server["reason"] not in ORDINARY:
+        return FOR_SERVER.get(server["reason"], FOR_OTHER_SERVER_FAULTS)
+    if find(conditions, reasons.PROGRESSING).get("message", "").startswith(reasons.TOO_MANY_DENIALS):
+        return AFTER_DENIALS
+    if state == reasons.WAITING_FOR_SILOS:
+        unconnected = [row for row in silo_rows.read_all(status) if row.state != silo_rows.CONNECTED]
+        remedies = (FOR_SILOS[row.reason] for row in unconnected if row.reason in FOR_SILOS)
+        return next(remedies, NEXT[state] if unconnected else FOLLOW)
+    return NEXT.get(state, FOLLOW)
 
 
 def warnings(job: Object) -> Iterator[str]:
@@ -95,7 +138,7 @@ def warnings(job: Object) -> Iterator[str]:
     conditions = status.get("conditions")
     yield from silo_rows.warnings(silo_rows.read_all(status))
     refused = any(row.get("reason") == "ClientNotAllowed" for row in (status.get("silos") or {}).get("rows") or ())
-    if refused and job["spec"].get("app", {}).get("script"):
+    if refused and _has_script(job):
         yield SCRIPT_RULE
     for type_, bad in TROUBLES:
         found = find(conditions, type_)

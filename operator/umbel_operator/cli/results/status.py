@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -11,9 +13,11 @@ from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel_operator.cli.following import follow_job
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
+from umbel_operator.cli.outage_retrier import RECOVERY_SECONDS, OutageRetrier
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.results.model import JOB, NAMESPACE
+from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, Kube, Object
 
@@ -30,19 +34,25 @@ def status(
 ) -> int:
     """Show how far JOB is on a cluster, whether it learns, what it waits for, and what to do."""
 
-    async def work(kube: Kube) -> Object:
+    async def read_job(kube: Kube) -> tuple[Object, str]:
         place = namespace or kube.access.namespace
-        found = await kube.get(FEDERATED_JOB, job, place)
-        if found is None:
+        request = partial(kube.get, FEDERATED_JOB, job, place)
+        # A hub that has never answered may be a wrong address, so the first request is not repeated for long.
+        retrier = OutageRetrier(kube, partial(click.echo, err=True), time.monotonic() + RECOVERY_SECONDS)
+        latest = await (retrier.call(request) if wait else request())
+        if latest is None:
             raise CliError(f"{job}: namespace {place} has no such job; `kubectl get fj` lists the jobs")
-        return await _follow(kube, found) if wait else found
+        if wait:
+            retrier.deadline = math.inf
+            latest = await _follow(retrier, latest)
+        return latest, await describe_status_age(kube, latest)
 
-    found = with_hub(kubeconfig, context, work)
-    click.echo("\n".join(job_screen.lines(found, all_silos=all_silos)))
-    return exit_codes.FAILED if wait and job_state(found) == reasons.FAILED else exit_codes.DONE
+    latest, age = with_hub(kubeconfig, context, read_job)
+    click.echo("\n".join(job_screen.lines(latest, all_silos=all_silos, age=age)))
+    return exit_codes.FAILED if wait and job_state(latest) == reasons.FAILED else exit_codes.DONE
 
 
-async def _follow(kube: Kube, job: Object) -> Object:
+async def _follow(retrier: OutageRetrier, job: Object) -> Object:
     """Prints each change, and returns the job once it has ended. Raises CliError if it is deleted before that."""
     shown: list[str] = []
 
@@ -55,4 +65,4 @@ async def _follow(kube: Kube, job: Object) -> Object:
                 click.echo(f"{line} ({times})" if times else line, err=True)
         shown[:] = current
 
-    return await follow_job(kube, job, show_changes)
+    return await follow_job(retrier, job, show_changes)

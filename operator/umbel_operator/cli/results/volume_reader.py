@@ -95,6 +95,17 @@ async def _begun(blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes] | None:
 
 async def read_files(kube: Kube, claim: VolumeClaim, *paths: str) -> bytes:
     """Returns the content of those files that exist, one after the other."""
+    try:
+        return await _read_whole(kube, claim, paths)
+    except ApiError as error:
+        if error.status == 403 or claim.user is None:
+            raise
+    # A server ends soon after its job, and that may be in the middle of a reading. Then a pod of our own reads.
+    stopped = {**claim.user, "status": {}}
+    return await _read_whole(kube, replace(claim, user=stopped), paths)
+
+
+async def _read_whole(kube: Kube, claim: VolumeClaim, paths: tuple[str, ...]) -> bytes:
     async with output(kube, claim, printing(*paths)) as blocks:
         return b"".join([block async for block in blocks])
 

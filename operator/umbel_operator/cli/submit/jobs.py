@@ -7,9 +7,8 @@ import contextlib
 import math
 import re
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import yaml
 
@@ -21,15 +20,19 @@ from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.submitting import SubmittedJob
 from umbel_operator import names
 from umbel_operator.cli import following
+from umbel_operator.cli.outage_retrier import OutageRetrier
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
+from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.cli.submit.blocking import BlockingHub
 from umbel_operator.cli.submit.download import download_results
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
+from umbel_operator.kube.kubeconfig import AccessError
 
-T = TypeVar("T")
+# A manifest that was read from a cluster has these fields. The API server sets them anew.
+SET_BY_API_SERVER = ("uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "managedFields")
 
 
 class WaitTimeoutError(CliError, TimeoutError):
@@ -44,13 +47,13 @@ class HubJobs:
 
     def create(self, manifest: Object, namespace: str | None) -> SubmittedJob:
         async def create(kube: Kube) -> Object:
-            meta = manifest["metadata"]
+            meta = {field: value for field, value in manifest["metadata"].items() if field not in SET_BY_API_SERVER}
             annotations = {**await _submitter_annotation(kube), **(meta.get("annotations") or {})}
-            metadata = {"name": meta["name"], "namespace": _namespace(kube, namespace), "annotations": annotations}
+            metadata = {**meta, "namespace": _namespace(kube, namespace), "annotations": annotations}
             try:
-                return await kube.create({**manifest, "metadata": {**metadata, "labels": meta.get("labels") or {}}})
+                return await kube.create({**manifest, "metadata": metadata})
             except ApiError as error:
-                if error.status != 409:
+                if error.status != 409 or not meta.get("name"):
                     raise
                 attach = f"umbel.attach({meta['name']!r}, namespace={metadata['namespace']!r})"
                 remedy = f"choose another name, or follow or delete that job with {attach}"
@@ -90,16 +93,23 @@ class JobOnHub(SubmittedJob):
         progress = JobProgress()
         show: Callable[[Object], None] = (lambda _: None) if quiet else progress.show
         deadline = time.monotonic() + (timeout or math.inf)
+        timed_out = WaitTimeoutError(f"{self.name}: the wait has timed out; the job goes on: {wait_again}")
 
         def show_until_deadline(job: Object) -> None:
             # Checked between requests, because a cancelled one leaves its socket open.
             if time.monotonic() > deadline:
-                raise WaitTimeoutError(f"{self.name}: the wait has timed out; the job goes on: {wait_again}")
+                raise timed_out
             show(job)
 
         async def follow(kube: Kube) -> Run:
-            job = await _despite_outages(lambda: self._read(kube), deadline)
-            job = await following.follow_job(kube, job, show_until_deadline)
+            retrier = OutageRetrier(kube, progress.notify, deadline)
+            try:
+                job = await retrier.call(lambda: self._read(kube))
+                job = await following.follow_job(retrier, job, show_until_deadline)
+            except (ApiError, AccessError) as error:
+                if time.monotonic() > deadline:
+                    raise timed_out from error
+                raise
             show(job)
             progress.end_line()
             if job_state(job) == reasons.FAILED:
@@ -109,7 +119,7 @@ class JobOnHub(SubmittedJob):
                 )
             directory = self._open_earlier_results(out) or self._make_directory(job, out)
             # A download is not cut off, or a loop of short waits would never get a large model.
-            return await _despite_outages(lambda: download_results(kube, job, directory), deadline)
+            return await retrier.call(lambda: download_results(kube, job, directory), uses_pods=True)
 
         try:
             return self._hub.call(follow)
@@ -124,7 +134,11 @@ class JobOnHub(SubmittedJob):
             progress.end_line()
 
     def status(self) -> str:
-        return "\n".join(job_screen.lines(self._hub.call(self._read)))
+        async def describe(kube: Kube) -> str:
+            job = await self._read(kube)
+            return "\n".join(job_screen.lines(job, age=await describe_status_age(kube, job)))
+
+        return self._hub.call(describe)
 
     def suspend(self) -> None:
         self._set_suspend(suspend=True)
@@ -180,17 +194,6 @@ class JobOnHub(SubmittedJob):
         directory.facts.uid = self._run_uid  # at once, so that an interrupted download can be repeated
         directory.save()
         return directory
-
-
-async def _despite_outages(call: Callable[[], Awaitable[T]], deadline: float) -> T:
-    """Repeats a call while the API server cannot be reached, until ``deadline`` on the monotonic clock."""
-    while True:
-        try:
-            return await call()
-        except ApiError as error:
-            if error.status not in (0, 502, 503, 504) or time.monotonic() > deadline:
-                raise
-        await asyncio.sleep(following.LOOK_SECONDS)
 
 
 async def _submitter_annotation(kube: Kube) -> dict[str, str]:

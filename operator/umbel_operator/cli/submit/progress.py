@@ -38,6 +38,10 @@ class JobProgress:
             print(line, flush=True)
         self._line = line
 
+    def notify(self, trouble: str) -> None:
+        self.end_line()
+        print(f"umbel: {trouble}", file=sys.stderr, flush=True)
+
     def end_line(self) -> None:
         """Lets other output begin on a line of its own."""
         if self._redraws and self._line:

@@ -37,6 +37,11 @@ class MissingCA(UmbelError):
     """The hub has lost the CA that its silos trust."""
 
 
+def is_loss(error: Exception) -> bool:
+    """Whether an error of reading the CA means that a new operator could not start. An outage does not."""
+    return isinstance(error, MissingCA | ValueError) or (isinstance(error, ApiError) and error.status == 403)
+
+
 async def load_or_create(kube: Kube, settings: HubSettings) -> HubCA:
     """Reads the hub's CA, or makes it for a new hub. If two operators start at once, the second one uses the first
     one's. Raises MissingCA."""
@@ -53,14 +58,20 @@ async def load_or_create(kube: Kube, settings: HubSettings) -> HubCA:
                 raise
 
 
-async def keep(kube: Kube, settings: HubSettings, ca: HubCA, replaced: Callable[[], None]) -> None:
+async def keep(
+    kube: Kube, settings: HubSettings, ca: HubCA, replaced: Callable[[], None], report_loss: Callable[[bool], None]
+) -> None:
     """Runs forever. Reads the Secret again and again, because an administrator may replace the CA, and
-    continues a rotation when its next phase is due. ``replaced`` is called after every change."""
+    continues a rotation when its next phase is due. ``replaced`` is called after every change, and ``report_loss``
+    with whether the Secret is missing or damaged."""
     while True:
         try:
             if await _refresh(kube, settings, ca):
                 replaced()
+            report_loss(False)
         except (ApiError, AccessError, ValueError) as error:
+            if is_loss(error):
+                report_loss(True)
             logs.warning("the CA's Secret was not read; the one before is still used", error=str(error))
         await asyncio.sleep(KEEP_SECONDS)
 

@@ -398,6 +398,8 @@ def _again(view: JobView) -> float:
         moments.append(stage.again)
     if view.admission is not None and view.admission.until is not None:
         moments.append(view.admission.until - now)
+    if view.silence is not None and not view.silence.is_reported:
+        moments.append(view.silence.seconds_left)
     moments += [trouble.until - now for trouble in view.observed.write_failures.values() if trouble.until > now]
     if any(occupant.is_leaving for occupant in view.observed.occupants.values()):
         moments.append(GOING_SECONDS)

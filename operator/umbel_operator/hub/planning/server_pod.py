@@ -101,12 +101,28 @@ def pod_state(pod: Object | None, config_failures: int = 0, refused: str = "") -
     finished = [end for end in ends if end.get("exitCode") in FINISHED and end.get("finishedAt")]
     ended = seconds(finished[0]["finishedAt"]) if finished else None
     reason, message = _reason(status, container, ends)
+    if runs(pod) and "deletionTimestamp" in pod.get("metadata", {}):
+        reason, message = "Pending", "its pod is being replaced"
     return PodState(reason, message, fault, ended, has_completed(pod))
 
 
 def runs(pod: Object | None) -> bool:
     """Whether the server's container has been started and has not ended."""
     return "running" in (_container(pod).get("state") or {})
+
+
+def identify_process(pod: Object | None) -> str | None:
+    """Returns a name for the running server that changes with each restart; None if none runs, or it is stopping."""
+    if pod is None or not runs(pod) or "deletionTimestamp" in pod["metadata"]:
+        return None
+    return f"{pod['metadata']['uid']}/{_container(pod).get('restartCount') or 0}"
+
+
+def ready_since(pod: Object | None) -> float | None:
+    """Returns the Unix time since when the server answers the kubelet's probe; None if it does not."""
+    ready = find(((pod or {}).get("status") or {}).get("conditions"), "Ready")
+    changed_at = ready.get("lastTransitionTime")
+    return seconds(changed_at) if changed_at and ready["status"] == "True" else None
 
 
 def has_completed(pod: Object | None) -> bool:
@@ -167,10 +183,7 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
     if ends and "running" not in state:
         last = ends[0]
         if last.get("reason") == "OOMKilled":
-            remedy = (
-                "apply a new job with more spec.server.resources. To keep the rounds, name this job in its "
-                "spec.continueFrom, and end this job by lowering spec.activeDeadlineSeconds"
-            )
+            remedy = "raise spec.server.resources.limits.memory, and the job goes on from its last round"
             advised = ADVISED_MEMORY.search(last.get("message") or "")
             needed = f", and needs {advised[1]}" if advised else ""
             return "OOMKilled", f"the server used more memory than its limit{needed}; {remedy}"

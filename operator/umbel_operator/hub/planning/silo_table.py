@@ -23,6 +23,7 @@ REASON_CHARACTERS = 63
 RECOVERED = "Recovered"
 UNREPORTED = (reasons.NO_SUCH_SILO, reasons.NEVER_SEEN, reasons.AGENT_SILENT, reasons.NOT_CREATED)
 SELF_EVIDENT = (*BEFORE_PLACEMENT, "Running", "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
+SESSION_STATES = (silo_rows.STARTING, silo_rows.CONNECTED, silo_rows.DISCONNECTED)
 FAILURE_REASONS = {
     failure.CODE: "CodeFailed",
     failure.MEMORY: "OutOfMemory",
@@ -43,16 +44,24 @@ def rows(view: JobView) -> list[dict[str, str]]:
     return [
         _final(silo, said, before[said.name])
         if ended and said.name in before
-        else _current(view, silo, said if answer else _remembered(before.get(said.name, {"name": said.name})))
+        else _current(view, silo, said if answer else _remembered(view, before.get(said.name, {"name": said.name})))
         for silo, said in zip(view.silos, told, strict=True)
     ]
 
 
-def _remembered(row: Object) -> SiloRow:
-    """Returns what a server that does not answer has said last. Its sessions are gone."""
+def _remembered(view: JobView, row: Object) -> SiloRow:
+    """Returns what is still known of a silo while the server does not answer."""
     last = SiloRow.read(row)
-    kept = last if last.failure != failure.POLICY else replace(last, failure="")
-    return replace(kept, state=silo_rows.STARTING, reason="")
+    if last.failure == failure.POLICY:  # that came from the silo's agent, which is asked anew
+        last = replace(last, failure="")
+    silence = view.silence
+    if silence is not None and silence.keeps_status and last.state in SESSION_STATES:
+        state = last.state
+    elif silence is not None and (silence.has_answered or silence.is_reported):
+        state = silo_rows.UNKNOWN
+    else:  # a new server has no sessions yet
+        state = silo_rows.STARTING
+    return replace(last, state=state, reason="")
 
 
 def _current(view: JobView, silo: SiloStatus, said: SiloRow) -> dict[str, str]:

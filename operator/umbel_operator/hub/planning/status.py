@@ -13,6 +13,7 @@ from umbel.manifest.checks.risks import risks
 from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, seconds, shortened, timestamp
+from umbel_operator.health import HUB_NAMESPACE
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer
 from umbel_operator.hub.planning import silo_table
@@ -22,6 +23,7 @@ from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.plan import RecordEvent
 from umbel_operator.hub.planning.server_pod import PodState
+from umbel_operator.hub.planning.silence import ANSWERED_BY, last_answering_process
 from umbel_operator.hub.planning.timeouts import refuse_edits
 from umbel_operator.hub.round_times import is_same_time
 from umbel_operator.hub.silos.participants import SiloStatus, named, reasons_in, summary
@@ -81,6 +83,8 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("silos", _silos(view.silos, stage, before, answer, rows)),
         ("silosNotReady", _not_ready(view)),
         ("endpoint", view.url or before.get("endpoint")),
+        (ANSWERED_BY, last_answering_process(obj, view.observed) if stage.server_runs else None),
+        (HUB_NAMESPACE, view.settings.namespace if stage.outcome is None else None),
     ):
         if value:
             status[name] = value
@@ -229,11 +233,10 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
         yield Condition(reasons.SUSPENDED, "True", reasons.SUSPENDED, "spec.suspend is set")
     elif find(before.get("conditions"), reasons.SUSPENDED):
         yield Condition(reasons.SUSPENDED, "False", "Resumed", "")
-    yield _server_ready(stage, server, pod)
+    yield _server_ready(view, pod)
     yield _silos_ready(stage, silos, job.spec.pool)
-    # With the fewest silos that a job may have, its quorum is no choice of the author's.
-    has_least_quorum = job.spec.rounds.quorum == job.spec.least_cohort
-    avoidable = [risk for risk in risks(job) if not (has_least_quorum and risk.field == "spec.rounds.quorum")]
+    # A full quorum is the author's choice. If it holds up a round, the condition Progressing says so then.
+    avoidable = [risk for risk in risks(job) if risk.field != "spec.rounds.quorum"]
     if avoidable:
         yield Condition(SETTINGS_AT_RISK, "True", "RiskySettings", "\n".join(map(str, avoidable)))
     output = (server.status or {}).get("output")
@@ -290,6 +293,11 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
     answer = server.status
     if answer is None and pod.reason == reasons.VERSION_MISMATCH:
         return Condition(type_, "False", pod.reason, pod.message)
+    if view.silence is not None and view.silence.keeps_status:
+        return _as_before(view, type_)
+    if view.silence is not None and view.silence.is_reported:
+        message = "the server runs, but does not answer the operator, so this status may lack the latest rounds"
+        return Condition(type_, "True", reasons.SERVER_NOT_ANSWERING, message)
     if answer is None:
         return Condition(type_, "True", reasons.STARTING, f"the server: {pod.message}")
     if answer["reason"] == WAITING_FOR_MEMBER_LIST:
@@ -306,12 +314,25 @@ def _why_stopped(stage: JobStage) -> str:
     return reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
 
 
-def _server_ready(stage: JobStage, server: ServerAnswer, pod: PodState) -> Condition:
+def _as_before(view: JobView, type_: str) -> Condition:
+    previous = find(view.obj["status"]["conditions"], type_)
+    return Condition(type_, previous["status"], previous["reason"], previous["message"])
+
+
+def _server_ready(view: JobView, pod: PodState) -> Condition:
     type_ = reasons.SERVER_READY
+    stage = view.stage
+    server = view.observed.server
     if not stage.server_runs:
         return Condition(type_, "False", _why_stopped(stage), "it is scaled to zero")
     if server.status is not None:
         return Condition(type_, "True", reasons.REACHABLE, "")
+    if view.silence is not None and view.silence.keeps_status:
+        return _as_before(view, type_)
+    if view.silence is not None and view.silence.is_reported:
+        fault = f"its admin port does not answer ({server.error or 'no address'})"
+        remedy = "check the network from the operator to port 9443 of its pod, and whether it is overloaded"
+        return Condition(type_, "False", reasons.SERVER_NOT_ANSWERING, f"{fault}; {remedy}")
     if pod.reason == reasons.STARTING and server.error:
         words = f"its admin port does not answer: {server.error}; if this lasts, {SILENT_CAUSES}"
         return Condition(type_, "False", pod.reason, f"{pod.message}; {words}")

@@ -1,0 +1,51 @@
+"""Tells a server that runs and does not answer the operator from one that is still starting. Pure.
+
+Such a server may well be training, as behind a wrong NetworkPolicy. It is known to have started if this same process
+has answered before, which the job's status records, or if its pod is ready.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from umbel_operator.hub.observed import Object, Observed
+from umbel_operator.hub.planning import server_pod
+
+ANSWERED_BY = "answeredBy"  # field of the status
+# A busy server misses an answer now and then, and a Service takes a moment to lead to a pod that has become ready.
+TOLERATED_SECONDS = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Silence:
+    """A server has started, and does not answer. ``seconds_left``: until the status reports that."""
+
+    has_answered: bool
+    seconds_left: float
+
+    @property
+    def is_reported(self) -> bool:
+        return self.seconds_left <= 0
+
+    @property
+    def keeps_status(self) -> bool:
+        """Whether the status still shows what the server has said last."""
+        return self.has_answered and not self.is_reported
+
+
+def find_silence(obj: Object, observed: Observed, now: float) -> Silence | None:
+    """Returns None if the server answers, does not run, or may still be starting."""
+    process = server_pod.identify_process(observed.pod)
+    if observed.server.status is not None or process is None:
+        return None
+    if process == (obj.get("status") or {}).get(ANSWERED_BY):
+        return Silence(True, observed.server.silent_since + TOLERATED_SECONDS - now)
+    ready_since = server_pod.ready_since(observed.pod)
+    return None if ready_since is None else Silence(False, ready_since + TOLERATED_SECONDS - now)
+
+
+def last_answering_process(obj: Object, observed: Observed) -> str | None:
+    """Returns the new value of the status's field `ANSWERED_BY`."""
+    if observed.server.status is not None:
+        return server_pod.identify_process(observed.pod)
+    return (obj.get("status") or {}).get(ANSWERED_BY)
