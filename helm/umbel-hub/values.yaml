@@ -99,6 +99,9 @@ rbac:
   # Whether the chart also creates the ClusterRoles umbel-job-author, umbel-job-reader, umbel-silo-reader and umbel-
   # client-reader. It binds them to nobody.
   userRoles: true
+  # The groups that may read the operator's Lease, from which `umbel status` learns that the operator has stopped. The
+  # Lease holds only a time and the operator's identity.
+  heartbeatReaders: ['system:authenticated']
   # Whether everybody with the role admin or edit in a namespace may also create jobs there.
   aggregate: false
 
@@ -260,6 +263,8 @@ dashboards:
 alerts:
   # What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added.
   runbooks: "docs/runbooks/"
+  # More labels for every alert. The label `namespace` is the release's, unless you set it here.
+  labels: {}
   # UmbelRoundPastDeadline: A round of fl_namespace/fl_job is past its deadline.
   roundPastDeadline:
     # Whether it is there.
@@ -322,6 +327,16 @@ alerts:
     severity: "warning"
     # Rounds in a row that lack a silo's update, or its evaluation.
     rounds: 2
+  # UmbelRoundsLackSilos: Rounds of fl_namespace/fl_job have lacked a silo.
+  roundsLackSilos:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "5m"
+    # Its label severity.
+    severity: "warning"
+    # How long the alert keeps firing after the job has ended.
+    endedSeconds: 3600
   # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old.
   checkpointOld:
     # Whether it is there.
@@ -382,6 +397,14 @@ alerts:
     severity: "critical"
     # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
     hours: 6
+  # UmbelAuthorityLost: The hub has lost its CA.
+  authorityLost:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "2m"
+    # Its label severity.
+    severity: "critical"
   # UmbelAuthorityExpires: The hub's CA expires soon.
   authorityExpires:
     # Whether it is there.
@@ -436,6 +459,26 @@ alerts:
     severity: "critical"
     # Time since the operator last saw its own heartbeat on a watch.
     seconds: 120
+  # UmbelWatchesRefused: The hub's API refuses the operator's watches.
+  watchesRefused:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "5m"
+    # Its label severity.
+    severity: "critical"
+  # UmbelOperatorRestarts: The operator keeps restarting.
+  operatorRestarts:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "0m"
+    # Its label severity.
+    severity: "critical"
+    # Restarts of one pod at which it fires.
+    restarts: 3
+    # The time over which they are counted.
+    window: "45m"
   # UmbelOperatorAbsent: Nothing is heard of the operator.
   operatorAbsent:
     # Whether it is there.

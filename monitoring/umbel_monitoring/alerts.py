@@ -145,6 +145,19 @@ unless {SAME_JOB}
             ),
             parameters={"rounds": (2, "Rounds in a row that lack a silo's update, or its evaluation.")},
         ),
+        Alert(
+            name="UmbelRoundsLackSilos",
+            key="roundsLackSilos",
+            expr=f"""\
+max {PER_JOB} (fl_federatedjob_rounds_lack_silos) == 1
+unless {SAME_JOB}
+  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+            hold="5m",
+            severity="warning",
+            summary=f"Rounds of {JOB} have lacked a silo",
+            description=f"The model of {JOB} lacks some of a silo's updates. `umbel status` counts those rounds.",
+            parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has ended.")},
+        ),
         # Rounds that wait for silos leave the checkpoint old too, so the server must have failed to write, or hang.
         Alert(
             name="UmbelCheckpointOld",
@@ -274,6 +287,15 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
             },
         ),
         Alert(
+            name="UmbelAuthorityLost",
+            key="authorityLost",
+            expr="max(fl_authority_lost) == 1",
+            hold="2m",
+            severity="critical",
+            summary="The hub has lost its CA",
+            description="The operator cannot read the CA in the Secret umbel-ca. No operator can start without it.",
+        ),
+        Alert(
             name="UmbelAuthorityExpires",
             key="authorityExpires",
             expr="min(fl_authority_expiry_timestamp_seconds > 0) - time()\n  < <<days>> * 86400",
@@ -320,11 +342,12 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
             description="The agents of {{ $value }} silos do not report. `kubectl get silos` names them.",
             parameters={"silos": (0, "Number of silos that may be Unknown.")},
         ),
+        # Clients ask again and again while their server starts. A target that stays unreachable fires other alerts.
         Alert(
             name="UmbelEntranceRefuses",
             key="entranceRefuses",
             expr="""\
-sum(increase(fl_entrance_requests_total{outcome!="Opened"}[<<window>>]))
+sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[<<window>>]))
   > <<refusals>>
   > sum(increase(fl_entrance_requests_total{outcome="Opened"}[<<window>>]))""",
             hold="15m",
@@ -346,6 +369,32 @@ sum(increase(fl_entrance_requests_total{outcome!="Opened"}[<<window>>]))
             description="The operator last saw its own heartbeat on a watch {{ $value | humanizeDuration }} ago.",
             parameters={
                 "seconds": (HEARTBEAT_SECONDS, "Time since the operator last saw its own heartbeat on a watch.")
+            },
+        ),
+        Alert(
+            name="UmbelWatchesRefused",
+            key="watchesRefused",
+            expr="max(fl_operator_watches_refused) > 0",
+            hold="5m",
+            severity="critical",
+            summary="The hub's API refuses the operator's watches",
+            description="A permission or a CustomResourceDefinition is missing, so the operator misses changes.",
+        ),
+        # Each short life of such an operator would reset the alerts for a deaf and for an absent one.
+        Alert(
+            name="UmbelOperatorRestarts",
+            key="operatorRestarts",
+            expr="""\
+max(changes(process_start_time_seconds[<<window>>])
+  and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))
+  >= <<restarts>>""",
+            hold="0m",
+            severity="critical",
+            summary="The operator keeps restarting",
+            description="An operator has restarted {{ $value }} times in <<window>>.",
+            parameters={
+                "restarts": (3, "Restarts of one pod at which it fires."),
+                "window": ("45m", "The time over which they are counted."),
             },
         ),
         Alert(

@@ -8,13 +8,14 @@ from collections.abc import Sequence
 from grafana_foundation_sdk.builders import dashboard
 from grafana_foundation_sdk.models import dashboard as models
 
-from umbel_monitoring.panels import SOURCE, Panel
+from umbel_monitoring.panels import SOURCE, Panel, Query, graph
 
 # Grafana's uids, which appear in the dashboards' addresses.
 JOBS = "umbel-jobs"
 JOB = "umbel-job"
 SILO = "umbel-silo"
 TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job", SILO: "Umbel: silo"}
+LEADS_TO = {JOBS: JOB, JOB: JOBS}  # a silo has a Prometheus of its own, so no link leads to its dashboard or from it
 TAG = "umbel"
 KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
 JOB_LABELS = "fl_namespace, fl_job"
@@ -104,6 +105,41 @@ def to_job_of_row() -> dashboard.DashboardLink:
     return dashboard.DashboardLink("The job's dashboard").url(address).target_blank(False)
 
 
+def _to_dashboard(uid: str) -> dashboard.DashboardLink:
+    """Passes on only the data source and the time. The selection "All" would match no job in a job's dashboard."""
+    link = dashboard.DashboardLink(TITLES[uid]).type(models.DashboardLinkType.LINK).icon("dashboard")
+    return link.url(f"/d/{uid}?${{datasource:queryparam}}").include_vars(False).keep_time(True)
+
+
+def resource_graphs(titles: tuple[str, str], beside: str, width: int) -> list[Panel]:
+    """Returns the graphs of memory and CPU against their limits, for the process that exports the series ``beside``."""
+
+    def of_process(series: str) -> str:
+        return f"max(({series}) and on (job, instance) {beside})"
+
+    memory = "process_container_memory_bytes or process_resident_memory_bytes"
+    cpu = " or ".join(f"rate({name}_cpu_seconds_total[$__rate_interval])" for name in ("process_container", "process"))
+    scope = "If no container sets a limit, this shows the process alone, against the machine's size."
+    return [
+        graph(
+            titles[0],
+            f"The container is killed at its limit. {scope}",
+            "bytes",
+            Query(of_process(memory), "used"),
+            Query(of_process("process_memory_limit_bytes"), "limit"),
+            width=width,
+        ),
+        graph(
+            titles[1],
+            f"In cores. The container is slowed down at its limit. {scope}",
+            "none",
+            Query(of_process(cpu), "used"),
+            Query(of_process("process_cpu_limit_cores"), "limit"),
+            width=width,
+        ),
+    ]
+
+
 def new_dashboard(
     uid: str,
     description: str,
@@ -123,14 +159,9 @@ def new_dashboard(
         .timezone("browser")
         .tooltip(models.DashboardCursorSync.CROSSHAIR)
         .readonly()
-        .link(
-            dashboard.DashboardLink("Umbel")
-            .type(models.DashboardLinkType.DASHBOARDS)
-            .tags([TAG])
-            .include_vars(True)
-            .keep_time(True)
-        )
     )
+    if uid in LEADS_TO:
+        made = made.link(_to_dashboard(LEADS_TO[uid]))
     for variable in (_data_source(), *variables):
         made = made.with_variable(variable)
     number = itertools.count(1)  # Grafana addresses a single panel by this id

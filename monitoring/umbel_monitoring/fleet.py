@@ -20,6 +20,7 @@ from umbel_monitoring.dashboards import (
     per_interval,
     phase_or_wait,
     progress,
+    resource_graphs,
     to_job,
     to_job_of_row,
 )
@@ -319,4 +320,5 @@ def _hub() -> Sequence[Panel]:
             stacked=True,
             width=6,
         ),
+        *resource_graphs(("Operator's memory", "Operator's CPU"), OPERATOR, width=12),
     ]

@@ -8,11 +8,19 @@ from grafana_foundation_sdk.builders import dashboard
 
 from umbel_monitoring import job_summary
 from umbel_monitoring.alerts import CERTIFICATE_HOURS
-from umbel_monitoring.dashboards import JOB, SELECTED, by_job, either, job_variables, new_dashboard, per_interval
+from umbel_monitoring.dashboards import (
+    JOB,
+    SELECTED,
+    by_job,
+    either,
+    job_variables,
+    new_dashboard,
+    per_interval,
+    resource_graphs,
+)
 from umbel_monitoring.panels import BAD, GOOD, Panel, Query, graph, number, states
 
 HOUR = 3600
-OF_SERVER = f"on (job, instance) (fl_job_round{{{SELECTED}}})"  # matches the process of this job's server
 
 
 def build() -> dashboard.Dashboard:
@@ -241,16 +249,5 @@ def _server() -> Sequence[Panel]:
             Query(per_interval("fl_checkpoint_failures_total", "reason"), "{{reason}}"),
             stacked=True,
         ),
-        graph(
-            "Memory",
-            "The memory that the server's process uses.",
-            "bytes",
-            Query(f"max(process_resident_memory_bytes and {OF_SERVER})", "resident"),
-        ),
-        graph(
-            "CPU",
-            "The cores that the server's process uses.",
-            "none",
-            Query(f"sum(rate(process_cpu_seconds_total[$__rate_interval]) and {OF_SERVER})", "used"),
-        ),
+        *resource_graphs(("Memory", "CPU"), f"fl_job_round{{{SELECTED}}}", width=8),
     ]

@@ -15,6 +15,10 @@ PARAMETER = re.compile(r"<<(\w+)>>")
 ANNOTATION = re.compile(r"{{.*?}}")
 FOLDER = "([A-Za-z0-9])$"  # the end of a prefix of addresses that needs a slash; one like `?page=` needs none
 RUNBOOK_PREFIX = f'(regexReplaceAll "{FOLDER}" .Values.alerts.runbooks "${{1}}/")'
+# An AlertmanagerConfig routes only the alerts whose label `namespace` is its own. In `merge`, the first value wins.
+COMMON_LABELS = (
+    '  {{- $labels := merge (dict) (.Values.alerts.labels | default dict) (dict "namespace" .Release.Namespace) }}'
+)
 
 Parameters = Mapping[str, Any]
 
@@ -51,16 +55,22 @@ def defaults(groups: Sequence[Group]) -> dict[str, Any]:
     return {alert.key: alert.values for group in groups for alert in group.alerts}
 
 
-def rules(groups: Sequence[Group], values: Mapping[str, Parameters], runbooks: str) -> dict[str, Any]:
-    """Returns the enabled alerts in the format of a Prometheus rule file."""
+def rules(
+    groups: Sequence[Group], values: Mapping[str, Parameters], runbooks: str, namespace: str = "default"
+) -> dict[str, Any]:
+    """Returns the enabled alerts in the format of a Prometheus rule file. ``namespace``: that of the Helm release."""
     found = []
     for group in groups:
-        alerts = [_rule(alert, values[alert.key], runbooks) for alert in group.alerts if values[alert.key]["enabled"]]
+        alerts = [
+            _rule(alert, values[alert.key], runbooks, namespace)
+            for alert in group.alerts
+            if values[alert.key]["enabled"]
+        ]
         found += [{"name": group.name, "rules": alerts}] if alerts else []
     return {"groups": found}
 
 
-def _rule(alert: Alert, values: Parameters, runbooks: str) -> dict[str, Any]:
+def _rule(alert: Alert, values: Parameters, runbooks: str, namespace: str) -> dict[str, Any]:
     def filled(text: str) -> str:
         return PARAMETER.sub(lambda match: str(values[match[1]]), text)
 
@@ -68,7 +78,7 @@ def _rule(alert: Alert, values: Parameters, runbooks: str) -> dict[str, Any]:
         "alert": alert.name,
         "expr": filled(alert.expr),
         "for": values["for"],
-        "labels": {"severity": values["severity"]},
+        "labels": {"namespace": namespace, "severity": values["severity"]},
         "annotations": {
             "summary": filled(alert.summary),
             "description": filled(alert.description),
@@ -79,7 +89,7 @@ def _rule(alert: Alert, values: Parameters, runbooks: str) -> dict[str, Any]:
 
 def template(groups: Sequence[Group]) -> str:
     """Returns the rules as a template for Helm's ``tpl``, with the chart's values in place of parameters."""
-    lines = ["groups:"]
+    lines = ["groups:", COMMON_LABELS]
     for group in groups:
         wanted = " ".join(f"(.Values.alerts.{alert.key}).enabled" for alert in group.alerts)
         lines += [f"  {{{{- if or {wanted} }}}}", f"  - name: {group.name}", "    rules:"]
@@ -105,8 +115,7 @@ def _templated(alert: Alert) -> list[str]:
         f"      - alert: {alert.name}",
         *block("expr", alert.expr, 8),
         f"        for: {{{{ {where}.for }}}}",
-        "        labels:",
-        f"          severity: {{{{ {where}.severity | quote }}}}",
+        f'        labels: {{{{ merge (dict "severity" {where}.severity) $labels | toJson }}}}',
         "        annotations:",
         *block("summary", alert.summary, 10),
         *block("description", alert.description, 10),

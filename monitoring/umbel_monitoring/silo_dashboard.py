@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from grafana_foundation_sdk.builders import dashboard
 
 from umbel_monitoring.alerts import CERTIFICATE_HOURS
-from umbel_monitoring.dashboards import SILO, counts, increments, label_variable, new_dashboard
+from umbel_monitoring.dashboards import SILO, counts, increments, label_variable, new_dashboard, resource_graphs
 from umbel_monitoring.panels import BAD, GOOD, SOON, Column, Panel, Query, graph, number, rows
 
 HOUR = 3600
@@ -25,7 +25,8 @@ def build() -> dashboard.Dashboard:
         ("Connection to the hub", _connection()),
     ]
     agent = label_variable("agent", "Agent", "label_values(fl_agent_clients, job)", one=True)
-    return new_dashboard(SILO, description, "24h", content, [agent])
+    resources = resource_graphs(("Agent's memory", "Agent's CPU"), f"fl_agent_clients{AGENT}", width=12)
+    return new_dashboard(SILO, description, "24h", content, [agent], [("Agent", resources)])
 
 
 def _jobs() -> Sequence[Panel]:

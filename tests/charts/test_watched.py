@@ -14,7 +14,7 @@ import pytest
 import yaml
 from cluster.federation import TROUBLED
 from clusters import borrowed
-from monitoring.pages import ENDS, FILES, ONLY_WITH_NOISE, Asked, queries, read, substituted, without_clock
+from monitoring.pages import ENDS, FILES, LIMITS, ONLY_WITH_NOISE, Asked, queries, read, substituted, without_clock
 from monitoring.prometheus import PATIENCE, Prometheus
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from process.harness import wait_for
@@ -50,7 +50,7 @@ COURSE = {"Job A", "Jobs A", "Jobs by phase A", "Active for A"}
 # Panels whose changes Prometheus may miss, because they are brief or come before its first scrape.
 EASILY_MISSED = {"Updates held A", "How long an update is held A", "How long an update is held B"}
 
-MOVING = [query for query in ALL if query.said not in STEADY | EASILY_MISSED | ENDS]
+MOVING = [query for query in ALL if query.said not in STEADY | EASILY_MISSED | ENDS | LIMITS]
 
 Object = dict[str, Any]
 

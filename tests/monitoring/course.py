@@ -46,6 +46,7 @@ SHORTER = {
     "checkpointOld": {"for": "1s", "rounds": 1},
     "updatesRejected": {"for": "1s", "ratio": 0.01},
     "silosMissing": {"rounds": 1},
+    "roundsLackSilos": {"for": "1s"},
     "metricsWithheld": {"rounds": 1},
     "certificateExpires": {"for": "1s", "hours": 25},
     "authorityExpires": {"for": "1s", "days": 4000},
@@ -160,6 +161,7 @@ def _course(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
     scene.texts = {"operator": hubs.text(hub.plain), "server": hubs.text(job.metrics)}
     job.control.end(f"evaluate.{MORE}")
     prometheus.until('fl_federatedjob_status_phase{phase="Complete"}', 1)
+    scene.alarm("UmbelRoundsLackSilos")
     with leaking(scene.texts["server"], job.name) as address:
         prometheus.target("leaking", address)
         scene.alarm("UmbelUpdatesHeldWhileIdle")

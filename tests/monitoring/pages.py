@@ -58,6 +58,7 @@ def queries(page: dict[str, Any]) -> Iterator[Asked]:
 
 CLOCK = re.compile(r"time\(\) - | - time\(\)")
 ONLY_WITH_NOISE = "Privacy budget"  # a panel without data for other jobs
+LIMITS = {"Memory B", "CPU B", "Operator's memory B", "Operator's CPU B"}  # which never change
 # These queries count down to a fixed time, so only the clock changes their values.
 ENDS = {
     *(

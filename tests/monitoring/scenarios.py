@@ -425,6 +425,80 @@ HUB = [
     ),
     silent("UmbelOperatorAbsent", "an operator", {ECHO: "0+60x30"}, "20m"),
 ]
+CA_LOST = "fl_authority_lost"
+REFUSED_WATCHES = "fl_operator_watches_refused"
+STARTED = "process_start_time_seconds"
+LACK = of("fl_federatedjob_rounds_lack_silos")
+UNKNOWN_SILOS = 'fl_silos{state="Unknown"}'
+UNREACHABLE = 'fl_entrance_requests_total{outcome="Unreachable"}'
+HUB += [
+    fires(
+        "UmbelRoundsLackSilos",
+        "every second round",
+        {LACK: "1x30"},
+        "6m",
+        "The model of oncology/trial lacks some of a silo's updates. `umbel status` counts those rounds.",
+    ),
+    silent("UmbelRoundsLackSilos", "long after the end", {LACK: "1x90", COMPLETION: "60x90"}, "70m"),
+    Scenario(
+        "UmbelAuthorityLost",
+        "deleted",
+        {CA_LOST: "0 1x9"},
+        "3m",
+        "The operator cannot read the CA in the Secret umbel-ca. No operator can start without it.",
+    ),
+    silent("UmbelAuthorityLost", "restored at once", {CA_LOST: "0 1 0x9"}, "3m"),
+    Scenario(
+        "UmbelWatchesRefused",
+        "a role is gone",
+        {REFUSED_WATCHES: "2x9"},
+        "6m",
+        "A permission or a CustomResourceDefinition is missing, so the operator misses changes.",
+    ),
+    silent("UmbelWatchesRefused", "the API server restarts", {REFUSED_WATCHES: "0x4 4 0x9"}, "5m"),
+    Scenario(
+        "UmbelOperatorRestarts",
+        "a crash loop",
+        {STARTED: "0+60x3", ECHO: "0+60x3"},
+        "3m",
+        "An operator has restarted 3 times in 45m.",
+    ),
+    silent("UmbelOperatorRestarts", "another program", {f'{STARTED}{{job="b"}}': "0+60x9", ECHO: "0+60x9"}, "9m"),
+]
+
+HEALTHY_HUB = {ECHO: "0+60x30", **dict.fromkeys((CA_LOST, REFUSED_WATCHES, STARTED, UNKNOWN_SILOS, OPENED), "0x30")}
+SHORT_LIVES = " ".join(f"{300 * life} stale _x3" for life in range(7))
+WAITS_FOR_SILOS = of("fl_federatedjob_waiting", reason="WaitingForSilos")
+# The table in docs/hub/monitoring.md: each state with its alert, and with the series that differ from a healthy hub's.
+STOPPED_HUB = {
+    "No operator runs.": ("UmbelOperatorAbsent", {ECHO: "0 stale"}),
+    "The operator crashes again and again.": ("UmbelOperatorRestarts", {ECHO: SHORT_LIVES, STARTED: SHORT_LIVES}),
+    "The operator cannot reach the API server, or cannot get its Lease.": ("UmbelOperatorDeaf", {ECHO: "0x30"}),
+    "The API server refuses the operator's watches.": ("UmbelWatchesRefused", {REFUSED_WATCHES: "1x30"}),
+    "The API server refuses the operator's writes.": ("UmbelReconcileErrors", {ERRORS: "0+1x30"}),
+    "The CA is lost or damaged.": ("UmbelAuthorityLost", {CA_LOST: "1x30"}),
+    "Certificates are not renewed.": ("UmbelCertificateExpires", {HUB_CERTIFICATE: f"{HOUR}x30"}),
+    "Servers cannot start, or the operator cannot reach them.": (
+        "UmbelServerNotReady",
+        {READY: "0x30", **job_in("Progressing")},
+    ),
+    "The entrance is down, or cannot reach the API server.": (
+        "UmbelSiloUnknown",
+        {UNKNOWN_SILOS: "4x30", UNREACHABLE: "0+20x30"},
+    ),
+    "The entrance cannot reach the servers.": (
+        "UmbelWaitingForSilos",
+        {WAITS_FOR_SILOS: "1x30", UNREACHABLE: "0+20x30"},
+    ),
+    "The ingress drops WebSockets.": ("UmbelEntranceRefuses", {MALFORMED: "0+6x30"}),
+}
+# The server's image takes nine minutes, and those of the silos ten more. Clients of other new jobs ask all the time.
+STARTING_JOB = {
+    **job_in("Progressing"),
+    READY: "0x8 1x21",
+    WAITS_FOR_SILOS: "0x8 1x9 0x11",
+    UNREACHABLE: "0+40x30",
+}
 
 
 def late_client(missed: str) -> dict[str, str]:

@@ -31,14 +31,15 @@ def test_the_chart_has_what_the_code_makes(name: str) -> None:
     assert (CHARTS / name).read_text("utf-8") == files()[name], "run `make monitoring`"
 
 
-def test_there_are_three_pages_and_each_leads_to_the_others() -> None:
+def test_there_are_three_pages_and_those_of_the_hub_lead_to_each_other() -> None:
     titles = {"umbel-job": "Umbel: job", "umbel-jobs": "Umbel: jobs", "umbel-silo": "Umbel: silo"}
     assert {page["uid"]: page["title"] for page in PAGES} == titles
-    for page in PAGES:
-        (link,) = page["links"]
-        assert link["type"] == "dashboards"
-        assert set(link["tags"]) <= set(page["tags"])
-        assert link["includeVars"]
+    links = {page["uid"]: page.get("links") for page in PAGES}
+    assert not links["umbel-silo"], "a silo's Prometheus has nothing of the hub"
+    for uid, other in (("umbel-job", "umbel-jobs"), ("umbel-jobs", "umbel-job")):
+        (link,) = links[uid]
+        assert link["url"] == f"/d/{other}?${{datasource:queryparam}}"
+        assert not link["includeVars"], "the selection All matches no single job"
         assert link["keepTime"]
         assert "placement" not in link, "Grafana would hide it in a menu"
 
@@ -82,7 +83,7 @@ def test_variables(page: dict[str, Any]) -> None:
     assert by_name["datasource"]["current"] == {"selected": True, "text": "default", "value": "default"}
     assert by_name["datasource"]["type"] == "datasource"
     used = set(re.findall(r"\$([a-z_]+)", " ".join(query.expr for query in queries(page))))
-    assert used == {*own, "__interval", *([] if own == ["agent"] else ["__rate_interval"])}
+    assert used == {*own, "__interval", "__rate_interval"}
 
 
 @pytest.mark.parametrize("path", [*FILES, SILO_FILE], ids=lambda path: path.stem)
@@ -157,7 +158,7 @@ def test_every_metric_of_a_job_is_documented(name: str) -> None:
 def test_exactly_the_operators_metrics_are_documented() -> None:
     told = set(re.findall(r"^- `(fl_\w+)`", DOCS, re.MULTILINE))
     own = {f"{m.name}_total" if m.type == "counter" else m.name for m in HubMetrics("1").registry.collect()}
-    assert told == own
+    assert told == {name for name in own if not name.startswith("process_")}
 
 
 def test_exactly_the_agents_own_metrics_are_documented() -> None:

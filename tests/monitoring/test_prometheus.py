@@ -21,6 +21,7 @@ from .pages import (
     ENDS,
     FILES,
     JOB_FILE,
+    LIMITS,
     ONLY_WITH_NOISE,
     SILO_FILE,
     Asked,
@@ -39,7 +40,9 @@ ALL = [query for path in FILES for query in queries(read(path)) if query.panel !
 # These panels change only if the server is broken, or too quickly to be observed.
 STILL = {"Updates held", "Checkpoints not written", "How long an update is held"}
 STILL |= {"Jobs queued", "Approvals pending"}  # no other job holds this one up; see test_grafana.py
-MOVING = [query for query in ALL if query.panel not in STILL and query.said not in {*ENDS, "Silos of the job B"}]
+MOVING = [
+    query for query in ALL if query.panel not in STILL and query.said not in {*ENDS, *LIMITS, "Silos of the job B"}
+]
 
 
 @pytest.fixture(scope="module")
@@ -84,7 +87,8 @@ def test_a_variable_offers_the_job(scene: Scene, path: Path) -> None:
 
 def test_every_fault_fired_its_alert(scene: Scene) -> None:
     known = {alert.name for group in alerts.GROUPS for alert in group.alerts}
-    assert set(scene.fired) == known
+    # These need a hub of their own. tests/api/test_lost_ca.py reads their metrics from a real operator.
+    assert set(scene.fired) == known - {"UmbelAuthorityLost", "UmbelWatchesRefused", "UmbelOperatorRestarts"}
 
 
 @pytest.mark.parametrize("process", ["operator", "server", "agent"])

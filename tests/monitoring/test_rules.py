@@ -20,7 +20,7 @@ from umbel_monitoring.dashboards import increments
 
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
-from .scenarios import SCENARIOS, Scenario
+from .scenarios import HEALTHY_HUB, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
 
 ROOT = Path(__file__).parents[2]
 BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
@@ -68,7 +68,7 @@ def expected(scenario: Scenario) -> list[dict[str, Any]]:
     summary = LABEL.sub(lambda match: scenario.labels[match[1]], alert.summary)
     return [
         {
-            "exp_labels": {**scenario.labels, "severity": alert.severity},
+            "exp_labels": {**scenario.labels, "severity": alert.severity, "namespace": "default"},
             "exp_annotations": {
                 "summary": summary,
                 "description": scenario.says,
@@ -96,6 +96,43 @@ def test_an_alert_fires_when_it_should_and_not_otherwise(scenario: Scenario, rul
 def test_every_alert_is_tried_both_ways() -> None:
     assert {scenario.alert for scenario in SCENARIOS if scenario.says} == set(ALERTS)
     assert {scenario.alert for scenario in SCENARIOS if not scenario.says} == set(ALERTS)
+
+
+def assert_only_these_fire(names: list[str], series: dict[str, str], rules: Path) -> None:
+    """Checks which of all alerts fire at any time in half an hour."""
+    fired = 'group by (alertname) (last_over_time(ALERTS{alertstate="firing"}[30m]))'
+    samples = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names]
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [{"expr": fired, "eval_time": "30m", "exp_samples": samples}],
+    }
+    path = rules.with_name("test.yaml")
+    path.write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": "1m", "tests": [test]}))
+    promtool("test", "rules", path)
+
+
+@pytest.mark.parametrize("state", STOPPED_HUB)
+def test_each_state_in_which_the_hub_stops_working_fires_its_alert(state: str, rules: Path) -> None:
+    alert, series = STOPPED_HUB[state]
+    assert f"| {state} | `{alert}` |" in (ROOT / "docs/hub/monitoring.md").read_text("utf-8")
+    assert_only_these_fire([alert], HEALTHY_HUB | series, rules)
+
+
+def test_no_alert_fires_while_jobs_start(rules: Path) -> None:
+    assert_only_these_fire([], HEALTHY_HUB | STARTING_JOB, rules)
+
+
+@pytest.mark.parametrize("labels", [{"team": "ml"}, {"namespace": "{{ $labels.fl_namespace }}"}])
+@pytest.mark.parametrize("chart", [charts.HUB, charts.SILO], ids=["hub", "silo"])
+def test_alerts_have_the_releases_namespace_and_the_labels_of_the_values(chart: Path, labels: dict[str, str]) -> None:
+    options = ["--namespace=fl", "--set=prometheusRule.enabled=true", f"--set-json=alerts.labels={json.dumps(labels)}"]
+    options += ["--set=site.silo=a,hub.existingSecret=hub"] if chart == charts.SILO else []
+    (rendered,) = charts.rendered(chart, *options, "--show-only=templates/prometheusrule.yaml")
+    entries = [entry for group in rendered["spec"]["groups"] for entry in group["rules"]]
+    assert entries
+    for entry in entries:
+        assert entry["labels"] == {"namespace": "fl", "severity": ALERTS[entry["alert"]].severity, **labels}
 
 
 # ---- the rules that the chart renders
@@ -149,7 +186,7 @@ def test_text_in_the_values_stays_text(given: str, address: str, tmp_path: Path)
     found = {entry["alert"]: entry for group in made["groups"] for entry in group["rules"]}
     assert found.keys() == HUB_ALERTS
     assert found["UmbelJobFailed"]["annotations"]["runbook_url"] == address
-    assert found["UmbelJobFailed"]["labels"] == {"severity": "1"}
+    assert found["UmbelJobFailed"]["labels"] == {"severity": "1", "namespace": "default"}
 
 
 def test_thresholds_and_durations_are_values() -> None:

@@ -65,6 +65,8 @@ def up(given: Arguments, workspace: Workspace) -> None:
         print(f"  the report of the {kind}: {path}")
     if own:
         print(f"  Prometheus: http://127.0.0.1:{own.forward(prometheus.address(kube), prometheus.PORT)}{GRAPH}")
+        proxy_port = own.forward(federation.entrance_address(kube), 443, proxy_for=federation.ENTRANCE_HOST)
+        print(f"\nAn agent on this machine reaches the hub with: HTTPS_PROXY=http://127.0.0.1:{proxy_port}")
     else:
         print(f"  Prometheus: http://127.0.0.1:{prometheus.PORT}{GRAPH}, while this runs:")
         print(f"    kubectl --kubeconfig {kube.kubeconfig} port-forward service/{prometheus.NAME} {prometheus.PORT}")

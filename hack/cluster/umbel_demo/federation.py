@@ -18,7 +18,8 @@ from .waiting import rolled_out, wait
 
 TABLE = "penguins.csv"
 # The silos are in the hub's cluster, so the entrance needs no public address.
-ENTRANCE = {"url": f"https://umbel-entrance.{HUB}.svc", "type": "ClusterIP"}
+ENTRANCE_HOST = f"umbel-entrance.{HUB}.svc"
+ENTRANCE = {"url": f"https://{ENTRANCE_HOST}", "type": "ClusterIP"}
 
 
 def install_hub(kube: Kubernetes, registry: Registry, images: Images) -> None:
@@ -26,6 +27,12 @@ def install_hub(kube: Kubernetes, registry: Registry, images: Images) -> None:
     install_chart(kube, str(charts.HUB), HUB, _control_image(registry, images) | values)
     wait(kube, "the hub's operator", lambda: rolled_out(kube, HUB, "umbel-operator"))
     wait(kube, "the hub's entrance", lambda: rolled_out(kube, HUB, "umbel-entrance"))
+
+
+def entrance_address(kube: Kubernetes) -> str:
+    """Returns the address of the entrance inside the cluster."""
+    (service,) = kube.get("service", "umbel-entrance", f"--namespace={HUB}")
+    return str(service["spec"]["clusterIP"])
 
 
 def install_silos(kube: Kubernetes, registry: Registry, images: Images) -> None:

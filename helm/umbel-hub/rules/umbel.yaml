@@ -1,6 +1,7 @@
 # Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
 groups:
-  {{- if or (.Values.alerts.roundPastDeadline).enabled (.Values.alerts.roundsAbandoned).enabled (.Values.alerts.updatesRejected).enabled (.Values.alerts.waitingForSilos).enabled (.Values.alerts.siloFailing).enabled (.Values.alerts.silosMissing).enabled (.Values.alerts.checkpointOld).enabled (.Values.alerts.jobFailed).enabled (.Values.alerts.serverNotReady).enabled }}
+  {{- $labels := merge (dict) (.Values.alerts.labels | default dict) (dict "namespace" .Release.Namespace) }}
+  {{- if or (.Values.alerts.roundPastDeadline).enabled (.Values.alerts.roundsAbandoned).enabled (.Values.alerts.updatesRejected).enabled (.Values.alerts.waitingForSilos).enabled (.Values.alerts.siloFailing).enabled (.Values.alerts.silosMissing).enabled (.Values.alerts.roundsLackSilos).enabled (.Values.alerts.checkpointOld).enabled (.Values.alerts.jobFailed).enabled (.Values.alerts.serverNotReady).enabled }}
   - name: umbel-rounds
     rules:
       {{- if (.Values.alerts.roundPastDeadline).enabled }}
@@ -9,8 +10,7 @@ groups:
           time() - max by (fl_namespace, fl_job) (fl_round_deadline_timestamp_seconds > 0)
             > {{ .Values.alerts.roundPastDeadline.graceSeconds }}
         for: {{ .Values.alerts.roundPastDeadline.for }}
-        labels:
-          severity: {{ .Values.alerts.roundPastDeadline.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.roundPastDeadline.severity) $labels | toJson }}
         annotations:
           summary: >-
             A round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is past its deadline
@@ -31,8 +31,7 @@ groups:
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }}
         for: {{ .Values.alerts.roundsAbandoned.for }}
-        labels:
-          severity: {{ .Values.alerts.roundsAbandoned.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.roundsAbandoned.severity) $labels | toJson }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} abandons its rounds
@@ -58,8 +57,7 @@ groups:
           )
             > {{ .Values.alerts.updatesRejected.ratio }}
         for: {{ .Values.alerts.updatesRejected.for }}
-        labels:
-          severity: {{ .Values.alerts.updatesRejected.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.updatesRejected.severity) $labels | toJson }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} refuses many updates
@@ -74,8 +72,7 @@ groups:
             fl_federatedjob_waiting{reason=~"WaitingForSilos|WaitingForEndpoint|TooFewSilos"}
           ) == 1
         for: {{ .Values.alerts.waitingForSilos.for }}
-        labels:
-          severity: {{ .Values.alerts.waitingForSilos.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.waitingForSilos.severity) $labels | toJson }}
         annotations:
           summary: >-
             No round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} can open
@@ -90,8 +87,7 @@ groups:
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.siloFailing.endedSeconds }}
         for: {{ .Values.alerts.siloFailing.for }}
-        labels:
-          severity: {{ .Values.alerts.siloFailing.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.siloFailing.severity) $labels | toJson }}
         annotations:
           summary: >-
             Silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} keep failing
@@ -105,14 +101,28 @@ groups:
           max by (fl_namespace, fl_job, phase) (fl_job_rounds_missing_silos_in_a_row)
             >= {{ .Values.alerts.silosMissing.rounds }}
         for: {{ .Values.alerts.silosMissing.for }}
-        labels:
-          severity: {{ .Values.alerts.silosMissing.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.silosMissing.severity) $labels | toJson }}
         annotations:
           summary: >-
             Silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} miss their rounds
           description: >-
             In {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row, a silo did not {{`{{ $labels.phase }}`}} in time. It is too slow, or absent.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSilosMissing.md" | quote }}
+      {{- end }}
+      {{- if (.Values.alerts.roundsLackSilos).enabled }}
+      - alert: UmbelRoundsLackSilos
+        expr: >-
+          max by (fl_namespace, fl_job) (fl_federatedjob_rounds_lack_silos) == 1
+          unless on (fl_namespace, fl_job)
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsLackSilos.endedSeconds }}
+        for: {{ .Values.alerts.roundsLackSilos.for }}
+        labels: {{ merge (dict "severity" .Values.alerts.roundsLackSilos.severity) $labels | toJson }}
+        annotations:
+          summary: >-
+            Rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} have lacked a silo
+          description: >-
+            The model of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} lacks some of a silo's updates. `umbel status` counts those rounds.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundsLackSilos.md" | quote }}
       {{- end }}
       {{- if (.Values.alerts.checkpointOld).enabled }}
       - alert: UmbelCheckpointOld
@@ -129,8 +139,7 @@ groups:
             > max by (fl_namespace, fl_job) (fl_job_round_timeout_seconds)
           )
         for: {{ .Values.alerts.checkpointOld.for }}
-        labels:
-          severity: {{ .Values.alerts.checkpointOld.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.checkpointOld.severity) $labels | toJson }}
         annotations:
           summary: >-
             The checkpoint of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is old
@@ -145,8 +154,7 @@ groups:
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.jobFailed.endedSeconds }}
         for: {{ .Values.alerts.jobFailed.for }}
-        labels:
-          severity: {{ .Values.alerts.jobFailed.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.jobFailed.severity) $labels | toJson }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has failed
@@ -161,8 +169,7 @@ groups:
           and on (fl_namespace, fl_job)
             max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
         for: {{ .Values.alerts.serverNotReady.for }}
-        labels:
-          severity: {{ .Values.alerts.serverNotReady.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.serverNotReady.severity) $labels | toJson }}
         annotations:
           summary: >-
             The server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} cannot be reached
@@ -182,8 +189,7 @@ groups:
           and on (fl_namespace, fl_job)
             max by (fl_namespace, fl_job) (fl_job_status_phase{phase=~"Gathering|Suspended|Complete|Failed"}) == 1
         for: {{ .Values.alerts.updatesHeldWhileIdle.for }}
-        labels:
-          severity: {{ .Values.alerts.updatesHeldWhileIdle.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.updatesHeldWhileIdle.severity) $labels | toJson }}
         annotations:
           summary: >-
             The idle server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} holds updates
@@ -204,8 +210,7 @@ groups:
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.metricsWithheld.endedSeconds }}
         for: {{ .Values.alerts.metricsWithheld.for }}
-        labels:
-          severity: {{ .Values.alerts.metricsWithheld.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.metricsWithheld.severity) $labels | toJson }}
         annotations:
           summary: >-
             Metrics of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} are withheld
@@ -214,7 +219,7 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelMetricsWithheld.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or (.Values.alerts.certificateExpires).enabled (.Values.alerts.authorityExpires).enabled }}
+  {{- if or (.Values.alerts.certificateExpires).enabled (.Values.alerts.authorityLost).enabled (.Values.alerts.authorityExpires).enabled }}
   - name: umbel-certificates
     rules:
       {{- if (.Values.alerts.certificateExpires).enabled }}
@@ -223,8 +228,7 @@ groups:
           min by (fl_namespace, fl_job) ({__name__=~"fl_(federatedjob_certificate_earliest|silo_certificate_earliest|server_certificate)_expiry_timestamp_seconds"}) - time()
             < {{ .Values.alerts.certificateExpires.hours }} * 3600
         for: {{ .Values.alerts.certificateExpires.for }}
-        labels:
-          severity: {{ .Values.alerts.certificateExpires.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.certificateExpires.severity) $labels | toJson }}
         annotations:
           summary: >-
             A certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends soon
@@ -232,14 +236,26 @@ groups:
             The first certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends in {{`{{ $value | humanizeDuration }}`}}. It should have been renewed at two thirds of its life.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCertificateExpires.md" | quote }}
       {{- end }}
+      {{- if (.Values.alerts.authorityLost).enabled }}
+      - alert: UmbelAuthorityLost
+        expr: >-
+          max(fl_authority_lost) == 1
+        for: {{ .Values.alerts.authorityLost.for }}
+        labels: {{ merge (dict "severity" .Values.alerts.authorityLost.severity) $labels | toJson }}
+        annotations:
+          summary: >-
+            The hub has lost its CA
+          description: >-
+            The operator cannot read the CA in the Secret umbel-ca. No operator can start without it.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelAuthorityLost.md" | quote }}
+      {{- end }}
       {{- if (.Values.alerts.authorityExpires).enabled }}
       - alert: UmbelAuthorityExpires
         expr: >-
           min(fl_authority_expiry_timestamp_seconds > 0) - time()
             < {{ .Values.alerts.authorityExpires.days }} * 86400
         for: {{ .Values.alerts.authorityExpires.for }}
-        labels:
-          severity: {{ .Values.alerts.authorityExpires.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.authorityExpires.severity) $labels | toJson }}
         annotations:
           summary: >-
             The hub's CA expires soon
@@ -248,7 +264,7 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelAuthorityExpires.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or (.Values.alerts.reconcileErrors).enabled (.Values.alerts.siloUnknown).enabled (.Values.alerts.entranceRefuses).enabled (.Values.alerts.operatorDeaf).enabled (.Values.alerts.operatorAbsent).enabled }}
+  {{- if or (.Values.alerts.reconcileErrors).enabled (.Values.alerts.siloUnknown).enabled (.Values.alerts.entranceRefuses).enabled (.Values.alerts.operatorDeaf).enabled (.Values.alerts.watchesRefused).enabled (.Values.alerts.operatorRestarts).enabled (.Values.alerts.operatorAbsent).enabled }}
   - name: umbel-hub
     rules:
       {{- if (.Values.alerts.reconcileErrors).enabled }}
@@ -258,8 +274,7 @@ groups:
             and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.reconcileErrors.window }}]))
             > {{ .Values.alerts.reconcileErrors.errors }}
         for: {{ .Values.alerts.reconcileErrors.for }}
-        labels:
-          severity: {{ .Values.alerts.reconcileErrors.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.reconcileErrors.severity) $labels | toJson }}
         annotations:
           summary: >-
             The operator cannot reconcile {{`{{ $labels.kind }}`}}s
@@ -273,8 +288,7 @@ groups:
           max(fl_silos{state="Unknown", fl_job=""})
             > {{ .Values.alerts.siloUnknown.silos }}
         for: {{ .Values.alerts.siloUnknown.for }}
-        labels:
-          severity: {{ .Values.alerts.siloUnknown.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.siloUnknown.severity) $labels | toJson }}
         annotations:
           summary: >-
             Silos are Unknown
@@ -285,12 +299,11 @@ groups:
       {{- if (.Values.alerts.entranceRefuses).enabled }}
       - alert: UmbelEntranceRefuses
         expr: >-
-          sum(increase(fl_entrance_requests_total{outcome!="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
+          sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[{{ .Values.alerts.entranceRefuses.window }}]))
             > {{ .Values.alerts.entranceRefuses.refusals }}
             > sum(increase(fl_entrance_requests_total{outcome="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
         for: {{ .Values.alerts.entranceRefuses.for }}
-        labels:
-          severity: {{ .Values.alerts.entranceRefuses.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.entranceRefuses.severity) $labels | toJson }}
         annotations:
           summary: >-
             The entrance refuses most requests
@@ -304,8 +317,7 @@ groups:
           time() - max(fl_operator_watch_echo_timestamp_seconds)
             > {{ .Values.alerts.operatorDeaf.seconds }}
         for: {{ .Values.alerts.operatorDeaf.for }}
-        labels:
-          severity: {{ .Values.alerts.operatorDeaf.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.operatorDeaf.severity) $labels | toJson }}
         annotations:
           summary: >-
             The operator does not hear the hub's API
@@ -313,13 +325,40 @@ groups:
             The operator last saw its own heartbeat on a watch {{`{{ $value | humanizeDuration }}`}} ago.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelOperatorDeaf.md" | quote }}
       {{- end }}
+      {{- if (.Values.alerts.watchesRefused).enabled }}
+      - alert: UmbelWatchesRefused
+        expr: >-
+          max(fl_operator_watches_refused) > 0
+        for: {{ .Values.alerts.watchesRefused.for }}
+        labels: {{ merge (dict "severity" .Values.alerts.watchesRefused.severity) $labels | toJson }}
+        annotations:
+          summary: >-
+            The hub's API refuses the operator's watches
+          description: >-
+            A permission or a CustomResourceDefinition is missing, so the operator misses changes.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelWatchesRefused.md" | quote }}
+      {{- end }}
+      {{- if (.Values.alerts.operatorRestarts).enabled }}
+      - alert: UmbelOperatorRestarts
+        expr: >-
+          max(changes(process_start_time_seconds[{{ .Values.alerts.operatorRestarts.window }}])
+            and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.operatorRestarts.window }}]))
+            >= {{ .Values.alerts.operatorRestarts.restarts }}
+        for: {{ .Values.alerts.operatorRestarts.for }}
+        labels: {{ merge (dict "severity" .Values.alerts.operatorRestarts.severity) $labels | toJson }}
+        annotations:
+          summary: >-
+            The operator keeps restarting
+          description: >-
+            An operator has restarted {{`{{ $value }}`}} times in {{ .Values.alerts.operatorRestarts.window }}.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelOperatorRestarts.md" | quote }}
+      {{- end }}
       {{- if (.Values.alerts.operatorAbsent).enabled }}
       - alert: UmbelOperatorAbsent
         expr: >-
           absent(fl_operator_watch_echo_timestamp_seconds)
         for: {{ .Values.alerts.operatorAbsent.for }}
-        labels:
-          severity: {{ .Values.alerts.operatorAbsent.severity | quote }}
+        labels: {{ merge (dict "severity" .Values.alerts.operatorAbsent.severity) $labels | toJson }}
         annotations:
           summary: >-
             Nothing is heard of the operator

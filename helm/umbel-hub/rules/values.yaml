@@ -43,6 +43,13 @@ silosMissing:
   severity: warning
   # Rounds in a row that lack a silo's update, or its evaluation.
   rounds: 2
+# UmbelRoundsLackSilos: Rounds of fl_namespace/fl_job have lacked a silo
+roundsLackSilos:
+  enabled: true
+  for: 5m
+  severity: warning
+  # How long the alert keeps firing after the job has ended.
+  endedSeconds: 3600
 # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old
 checkpointOld:
   enabled: true
@@ -85,6 +92,11 @@ certificateExpires:
   severity: critical
   # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
   hours: 6
+# UmbelAuthorityLost: The hub has lost its CA
+authorityLost:
+  enabled: true
+  for: 2m
+  severity: critical
 # UmbelAuthorityExpires: The hub's CA expires soon
 authorityExpires:
   enabled: true
@@ -124,6 +136,20 @@ operatorDeaf:
   severity: critical
   # Time since the operator last saw its own heartbeat on a watch.
   seconds: 120
+# UmbelWatchesRefused: The hub's API refuses the operator's watches
+watchesRefused:
+  enabled: true
+  for: 5m
+  severity: critical
+# UmbelOperatorRestarts: The operator keeps restarting
+operatorRestarts:
+  enabled: true
+  for: 0m
+  severity: critical
+  # Restarts of one pod at which it fires.
+  restarts: 3
+  # The time over which they are counted.
+  window: 45m
 # UmbelOperatorAbsent: Nothing is heard of the operator
 operatorAbsent:
   enabled: true

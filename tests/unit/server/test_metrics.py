@@ -138,6 +138,8 @@ def test_only_the_libraries_own_process_metrics_are_beside_ours(metrics: ServerM
     assert {name for name in names if not name.startswith("fl_")} <= {
         *("process_virtual_memory_bytes", "process_resident_memory_bytes", "process_start_time_seconds"),
         *("process_cpu_seconds", "process_open_fds", "process_max_fds", "python_info"),
+        *("process_memory_limit_bytes", "process_cpu_limit_cores"),
+        *("process_container_memory_bytes", "process_container_cpu_seconds"),
     }
 
 

@@ -3439,10 +3439,6 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
-                        - rule: self == oldSelf
-                          message: cannot change once the job exists; apply a new job, which may continue
-                            this one with spec.continueFrom
-                          reason: FieldValueForbidden
                         default: {}
                       limits:
                         description: What may be used at most, by resource.
@@ -3456,10 +3452,6 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
-                        - rule: self == oldSelf
-                          message: cannot change once the job exists; apply a new job, which may continue
-                            this one with spec.continueFrom
-                          reason: FieldValueForbidden
                         default: {}
                     default: {}
                   uploadMemory:
@@ -3752,6 +3744,15 @@ spec:
                   0.5.
                 type: string
                 maxLength: 16
+              answeredBy:
+                description: >-
+                  The server's process that last answered the operator, as its pod's uid and restart count.
+                type: string
+                maxLength: 80
+              hubNamespace:
+                description: Where the operator's Lease is, which tells whether this status is up to date.
+                type: string
+                maxLength: 63
               originalUid:
                 description: The uid that the job had before `umbel hub restore`. Its volumes and clients
                   keep it.

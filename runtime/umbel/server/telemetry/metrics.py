@@ -16,7 +16,6 @@ from prometheus_client import (
     Counter,
     Gauge,
     Histogram,
-    ProcessCollector,
     disable_created_metrics,
     generate_latest,
 )
@@ -24,6 +23,7 @@ from prometheus_client import (
 from umbel.core.round_record import RoundRecord
 from umbel.errors import UmbelError
 from umbel.rounds.actions import RoundOutcomes
+from umbel.server.telemetry.container_collector import register_resource_metrics
 from umbel.server.telemetry.metric_names import CONSTANT, LABELS, METRICS, RELEASED, SECONDS, DeclaredMetric
 from umbel.server.telemetry.traffic import Traffic
 
@@ -43,7 +43,7 @@ class ServerMetrics:
     def __init__(self, namespace: str, job: str, metric_names: Sequence[str]) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.registry = CollectorRegistry()
-        ProcessCollector(registry=self.registry)
+        register_resource_metrics(self.registry)
         self._constant = dict(zip(CONSTANT, (namespace, job), strict=True))
         self._metric_names = tuple(metric_names)
         self._made = {name: self._make(name, declared) for name, declared in METRICS.items()}

@@ -204,7 +204,8 @@ class SiloTable:
         if silo in self._sessions:
             state = silo_rows.CONNECTED
         else:
-            state = silo_rows.DISCONNECTED if silo in self._left else silo_rows.STARTING
+            was_connected = silo in self._left or silo in self._joined  # the latter outlasts a restart
+            state = silo_rows.DISCONNECTED if was_connected else silo_rows.STARTING
         return _row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
 
     def _final_row(self, silo: str, *, job_failed: bool) -> SiloRow:
