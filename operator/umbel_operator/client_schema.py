@@ -143,6 +143,9 @@ class AppModel(HubModel):
         description="The job's custom algorithm, as module:Class. Its client-side logic runs only if the silo's policy "
         "allows it.",
     )
+    keep_files: Flag = Field(
+        default=False, description="Whether the silo keeps the files that the code saves, with the client's state."
+    )
 
 
 class ResourcesModel(HubModel):

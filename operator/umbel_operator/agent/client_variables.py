@@ -9,6 +9,7 @@ from umbel.common import table_variable
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.common.failure import SHARE_VARIABLE
 from umbel.common.job_code import COMPARE_VARIABLE
+from umbel.common.kept_files import KEEP_VARIABLE
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.resources import effective
@@ -22,6 +23,8 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     is named here. No code reads the digest: its purpose is to restart the client when the job's terms or the silo's
     privacy settings change."""
     found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
+    if client.keep_files:
+        found[KEEP_VARIABLE] = "1"
     if client.terms:
         own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
         privacy = site.policy.privacy

@@ -70,6 +70,7 @@ class FederatedClient:
     contact: str = ""
     individual_release: bool = False  # the job's spec.privacy.allowIndividualRelease
     waiting: str = ""  # what the job waits for: "Approval" or "Turn"
+    keep_files: bool = False  # the job's spec.app.keepFiles
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)
@@ -109,6 +110,7 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         image=spec.app.image,
         client=spec.app.script or spec.app.client,
         algorithm=spec.app.algorithm if any(fnmatchcase(spec.app.algorithm, one) for one in algorithms) else "",
+        keep_files=spec.app.keep_files,
         dataset=spec.dataset,
         resources={group: amounts for group, amounts in asked.items() if amounts},
         privacy={"minCohort": spec.privacy.min_cohort, "minExamples": spec.privacy.min_examples},

@@ -217,6 +217,12 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
     until = "until the silo's administrator removes it" if job.site.retain_state else "until the hub deletes the job"
     state = f"The client's state, which can hold the final model and values computed from the data, stays {until}."
     yield Statement("In this silo", f"{state} The audit record, and a ledger of spent privacy, stay for good.")
+    if job.request.keep_files:
+        yield Statement(
+            "Saved files",
+            f"The files that the code saves are kept in this silo {until}. They can describe single persons, as "
+            "predictions do. Umbel never sends them to the hub. The silo's administrator can copy them.",
+        )
     results = "sums of all silos until the job ends, and its results" if _asks(job) else "models and metrics"
     if job.terms is not None and job.terms.by_silo:
         results += ", also those by silo,"

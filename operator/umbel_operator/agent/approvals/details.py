@@ -43,6 +43,8 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
     for what, text in (("purpose", request.purpose), ("contact", request.contact)):
         if text:
             yield f"Its author gives as its {what}: {json.dumps(text)}"
+    if request.keep_files:
+        yield "spec.app.keepFiles: the files that its code saves stay in this silo, with the client's state."
     if request.continues:
         earlier = f"{request.namespace}/{request.continues} ({request.continues_uid[:8]})"
         yield f"It continues {earlier}, and reads the state that that job has left in this silo."

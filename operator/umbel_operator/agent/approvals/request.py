@@ -44,6 +44,7 @@ class ApprovalRequest:
     contact: str = ""
     individual_release: bool = False
     series: str = ""  # the agent's note for the administrator: the series that has approved the job
+    keep_files: bool = False
 
     def stored(self) -> dict[str, Any]:
         """Leaves out what is not set, so that a request without a newer field is what earlier versions have stored."""
@@ -91,6 +92,7 @@ def request_of(client: FederatedClient) -> ApprovalRequest:
         client.resources,
         client.privacy,
         algorithm=client.algorithm,
+        keep_files=client.keep_files,
         terms=client.terms,
         continues=client.continues.name if client.continues else "",
         continues_uid=client.continues.uid if client.continues else "",
@@ -115,6 +117,7 @@ def client_of(request: ApprovalRequest, silo: str) -> FederatedClient:
         image=request.image,
         client=request.client,
         algorithm=request.algorithm,
+        keep_files=request.keep_files,
         dataset=request.dataset,
         resources=request.resources,
         privacy=request.privacy,

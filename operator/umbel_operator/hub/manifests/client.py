@@ -90,7 +90,8 @@ def _app(manifest: FederatedJob, participant: Participant) -> AppModel:
     strategy = manifest.spec.strategy.name
     script = app.reference_with(participant.config) if app.script else ""
     algorithm = strategy if ":" in strategy else ""
-    return AppModel.model_construct(image=app.image, client=app.client, **_given(script=script, algorithm=algorithm))
+    optional = _given(script=script, algorithm=algorithm, keep_files=app.keep_files)
+    return AppModel.model_construct(image=app.image, client=app.client, **optional)
 
 
 def _privacy(manifest: FederatedJob) -> PrivacyModel:

@@ -68,6 +68,8 @@ def resolved_manifest(job: FederatedJob) -> str:
     declared = tuple(metric for metric in job.spec.metrics if metric != Metric(name=LOSS))
     spec = job.spec.model_copy(update={"metrics": declared}).model_dump(mode="json", by_alias=True, exclude_none=True)
     del spec["approvalWaitSeconds"]
+    if not job.spec.app.keep_files:
+        spec["app"].pop("keepFiles", None)
     for silo in spec["silos"]:
         if not silo["config"]:
             del silo["config"]

@@ -63,11 +63,11 @@ from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import operator_too_old
 from umbel_operator.hub.settings import HubSettings
+from umbel_operator.hub.silos.agent_needs import list_agent_needs
 from umbel_operator.hub.silos.participants import (
     SiloStatus,
     selected,
     silo_statuses,
-    versions_too_old_for,
     without_old_agent,
 )
 from umbel_operator.hub.view import JobView
@@ -151,8 +151,8 @@ def _silo_statuses(
             write_failures[silo] = f"its certificate request is refused: {fault}"
             refused.add(silo)
     statuses = silo_statuses(job.spec.silos, identity.namespace, observed.silos, clients, write_failures, refused)
-    too_old = versions_too_old_for(job)
-    return [without_old_agent(silo, observed.silos, too_old) for silo in statuses]
+    needs = list_agent_needs(job)
+    return [without_old_agent(silo, observed.silos, needs) for silo in statuses]
 
 
 # ---- the manifest

@@ -10,12 +10,12 @@ from typing import Any
 from umbel.common.failure import Failure
 from umbel.job import FederatedJob, Resources
 from umbel.job import Silo as Participant
-from umbel.privacy.terms import needs_terms
 from umbel_operator.client_schema import EARLIER_DEADLINE, lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, SiloState
 from umbel_operator.hub.planning.turns import CLIENT_SLOT
+from umbel_operator.hub.silos.agent_needs import AgentNeed, agent_too_old
 
 NAMED = 20  # the most silos that one message names
 
@@ -135,20 +135,13 @@ def _silo_status(
     )
 
 
-def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState], too_old: tuple[str, ...]) -> SiloStatus:
+def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState], needs: Sequence[AgentNeed]) -> SiloStatus:
     """Lets a silo wait whose agent would ignore or refuse a part of the job."""
     silo = silos.get(status.participant.name)
-    if silo is None or not status.present or not silo.version.startswith(too_old):
+    message = agent_too_old(silo.version, needs) if silo is not None and status.present else ""
+    if not message:
         return status
-    message = f"its agent {silo.version} is too old for this job; upgrade it"
     return SiloStatus(status.participant, False, False, False, reasons.VERSION_MISMATCH, message)
-
-
-def versions_too_old_for(job: FederatedJob) -> tuple[str, ...]:
-    """Returns the beginnings of the versions of such agents."""
-    if job.spec.app.script and (job.spec.app.config or needs_terms(job)):
-        return ("0.1.", "0.2.", "0.3.", "0.4.")
-    return ("0.1.",) if needs_terms(job) or job.spec.continue_from else ()
 
 
 def _conditions(client: Object | None) -> Iterable[Mapping[str, Any]]:

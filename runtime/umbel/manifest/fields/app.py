@@ -67,6 +67,12 @@ class App(Part):
         default_factory=dict,
         description="Your own settings. A client gets them with every call, and a script through `args`.",
     )
+    keep_files: Flag | None = Field(
+        default=None,
+        description="Keep the files that the code saves in its working directory, such as predictions, on each silo's "
+        "state volume. They never leave the silo, whose administrator copies them with `umbel agent files`. Default: "
+        "false, and a pod's files are deleted with it.",
+    )
 
     @field_validator("args", mode="before")
     @classmethod

@@ -1,0 +1,8 @@
+"""What an agent and its client agree on for ``spec.app.keepFiles``."""
+
+from __future__ import annotations
+
+KEEP_VARIABLE = "UMBEL_KEEP_FILES"
+# Where the working directory is in a client's state. It lies this deep so that paths up to ../../.. still find the
+# job's files. `umbel-work` is a link to it, which the job's code could change.
+FOLDER = ".umbel-work/1/2/3"
