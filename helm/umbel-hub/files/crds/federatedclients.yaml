@@ -139,6 +139,10 @@ spec:
                     type: string
                     maxLength: 253
                     pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
+                  keepFiles:
+                    description: Whether the silo keeps the files that the code saves, with the client's
+                      state.
+                    type: boolean
               dataset:
                 description: Name of the dataset; the silo's site file maps it to a volume.
                 type: string

@@ -1062,6 +1062,13 @@ spec:
                       minimum: -9223372036854775808
                       maximum: 9223372036854774784
                     default: {}
+                  keepFiles:
+                    description: >-
+                      Keep the files that the code saves in its working directory, such as predictions,
+                      on each silo's state volume. They never leave the silo, whose administrator copies
+                      them with `umbel agent files`. Default: false, and a pod's files are deleted with
+                      it.
+                    type: boolean
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.image) ? has(oldSelf.image) && self.image == oldSelf.image : !has(oldSelf.image)'
@@ -1095,6 +1102,12 @@ spec:
                     one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .program
+                - rule: 'has(self.keepFiles) ? has(oldSelf.keepFiles) && self.keepFiles == oldSelf.keepFiles
+                    : !has(oldSelf.keepFiles)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .keepFiles
               analysis:
                 description: Statistics and models of the silos' tables in place of training, without
                   code.

@@ -19,6 +19,7 @@ from umbel_operator.cli.at_silo import (
     agent_approvals,
     agent_audit,
     agent_check,
+    agent_files,
     agent_join,
     agent_outlet,
     agent_privacy,
@@ -46,6 +47,7 @@ for command in (
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
     *(agent_audit.audit_command, agent_show.show_command, agent_results.metrics, agent_outlet.outlet_command),
     agent_try.try_command,
+    agent_files.files,
 ):
     agent.add_command(command)
 

@@ -175,14 +175,14 @@ class StoredClientState:
     def copy(self, into: BinaryIO, *, on_volume: Sequence[str], in_folder: Sequence[str]) -> int:
         """Copies those of the files that exist, and returns their size. Raises CliError."""
         if self.agent.backend != "kubernetes":
-            folder = self._folder()
+            folder = self.find_folder()
             return sum(_copy_file(folder / name, into) for name in in_folder)
         try:
             return asyncio.run(self._from_volume(on_volume, into))
         except (AccessError, kube.ApiError) as error:
             raise CliError(f"the silo's cluster: {error}") from None
 
-    def _folder(self) -> Path:
+    def find_folder(self) -> Path:
         state = directory.StateDirectory(self.agent.folder)
         try:
             found = {kept.owner.job_uid: kept.folder for kept in state.all() if kept.owner.job == self.job}
@@ -194,13 +194,13 @@ class StoredClientState:
     async def _from_volume(self, paths: Sequence[str], into: BinaryIO) -> int:
         api = self.agent.connect()
         try:
-            claim = await self._claim(api, self.agent.site)
+            claim = await self.find_claim(api, self.agent.site)
             async with volume_reader.output(api, claim, volume_reader.printing(*paths)) as blocks:
                 return sum([into.write(block) async for block in blocks])
         finally:
             await api.close()
 
-    async def _claim(self, api: kube.Kube, silo: site.SiteFile) -> volume_reader.VolumeClaim:
+    async def find_claim(self, api: kube.Kube, silo: site.SiteFile) -> volume_reader.VolumeClaim:
         namespace = self.agent.namespace or api.access.namespace
         own = f"{names.SILO}={silo.silo},{names.JOB}={self.job}"
         claims = [item["metadata"] for item in await api.list(kube.PVC, namespace, selector=own)]
