@@ -63,14 +63,24 @@ def test_a_silo_that_the_quorum_needs_finishes_in_the_next_attempt(weeks) -> Non
     assert_nothing_is_lost(weeks(replace(study, largest_trains=1.25 * study.timeout)), weeks(study))
 
 
-def test_a_dead_silo_delays_the_job_by_one_patience_once(weeks) -> None:
-    study = replace(CALM, rounds=6, largest_trains=20 * MINUTE, others_train=(20 * MINUTE, 20 * MINUTE))
+def test_a_dead_silo_delays_the_job_by_one_round_once(weeks) -> None:
+    study = replace(CALM, rounds=6, largest_trains=HOUR, others_train=(HOUR, HOUR))
     world = weeks(study)
-    cut(world, "s1", at=19 * MINUTE, seconds=1e9)
+    cut(world, "s1", at=2 * HOUR, seconds=1e9)  # shortly before its second update
     losses = world.play()
     delay = 24 * HOUR * (losses.days - weeks(study).play().days)
-    assert PATIENCE - 3 * MINUTE < delay <= PATIENCE
-    assert losses.missing_updates == 6
+    assert 0.9 * HOUR < delay <= 1.01 * HOUR
+    assert losses.missing_updates == 5
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("at", [2.5 * HOUR, 5.5 * HOUR])
+def test_an_outage_of_most_of_a_round_costs_at_most_that_round(weeks, at: float, restarts: bool) -> None:
+    world = weeks(replace(CALM, rounds=5))
+    cut(world, LARGEST, at=at, seconds=2.8 * HOUR)
+    if restarts:
+        world.later(at + 1.7 * HOUR, world.restart_server)
+    assert world.play().rounds_without_largest <= 1
 
 
 def test_clients_that_train_again_lose_the_open_round(weeks) -> None:

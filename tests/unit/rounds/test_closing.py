@@ -49,6 +49,7 @@ def test_a_round_with_its_quorum_closes_when_the_other_updates_were_rejected(pla
 
 
 def test_a_round_with_its_quorum_closes_when_the_other_members_were_gone_for_15_seconds(play: Play) -> None:
+    play.whole_round()  # a quick one, so that only the least wait applies
     play.updates("s0", "s1", "s2")
     play.leave("s3")
     assert of(play.wait(14.9), do.Commit) == []
@@ -56,6 +57,7 @@ def test_a_round_with_its_quorum_closes_when_the_other_members_were_gone_for_15_
 
 
 def test_the_15_seconds_count_from_the_end_of_the_stream(play: Play) -> None:
+    play.whole_round()
     play.leave("s3")
     play.wait(20)
     play.updates("s0", "s1")

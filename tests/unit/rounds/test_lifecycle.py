@@ -101,6 +101,7 @@ def test_resume_opens_the_round_again() -> None:
 
 def test_members_are_waited_for_again_after_a_suspension() -> None:
     play = open_round()
+    play.whole_round()
     play.tell(ev.Suspended())
     play.leave("s0", "s1", "s2", "s3")
     play.wait(10_000)

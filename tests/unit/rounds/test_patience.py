@@ -54,13 +54,14 @@ def test_a_pool_keeps_its_short_waits() -> None:
 
 
 def test_a_silo_that_has_gone_is_waited_for_once_from_the_start_of_its_absence(play: Play) -> None:
+    play.whole_round()  # a quick one, so that only the patience applies
     play.leave("s3")
     play.wait(400)
     play.updates("s0", "s1", "s2")
     assert not of(play.wait(PATIENCE - 401), do.Commit)
     assert only(play.wait(1), do.Commit).outcomes.lost == 1
     evaluate_and_release(play)
-    assert last(play.done, do.OpenRound).round == 2
+    assert last(play.done, do.OpenRound).round == 3
 
 
 def test_a_silo_that_the_quorum_needs_is_waited_for_until_the_deadline(play: Play) -> None:
@@ -69,7 +70,7 @@ def test_a_silo_that_the_quorum_needs_is_waited_for_until_the_deadline(play: Pla
     assert not of(play.wait(TIMEOUT - 1), do.Abandon)
     play.join("s2")
     play.update("s2")
-    assert of(play.done, do.Commit)
+    assert of(play.wait(1), do.Commit)
 
 
 def test_a_silo_that_has_given_up_gets_only_the_short_waits(play: Play) -> None:
@@ -155,13 +156,13 @@ def test_after_an_outage_of_all_silos_a_sampled_cohort_has_one_patience_to_retur
 
 @pytest.mark.parametrize(("absent_before", "is_awaited"), [(0, True), (PATIENCE, False)])
 def test_an_outage_of_all_silos_drops_none_and_revives_none(play: Play, absent_before: int, is_awaited: bool) -> None:
+    play.whole_round()  # a quick one, so that only the patience applies
     play.leave("s3")
     play.wait(absent_before)
     play.leave("s0", "s1", "s2")
     play.wait(3 * PATIENCE)
     play.join("s0", "s1", "s2")
-    play.updates("s0", "s1", "s2")
-    assert bool(of(play.done, do.Commit)) != is_awaited
+    assert bool(of(play.updates("s0", "s1", "s2"), do.Commit)) != is_awaited
 
 
 def test_after_an_outage_of_all_silos_the_next_attempt_waits_for_more_than_a_quorum(play: Play) -> None:
@@ -209,6 +210,7 @@ def test_a_longer_timeout_extends_the_open_evaluation(play: Play) -> None:
 
 
 def test_an_edited_timeout_survives_a_restart_and_sets_the_patience(play: Play) -> None:
+    play.whole_round()  # a quick one, so that only the patience applies
     play.tell(ev.TermsChanged({"timeoutSeconds": 2 * TIMEOUT, "gatherSeconds": ev.UNSET}))
     play = play.restart()
     play.join("s0", "s1", "s2")
@@ -222,18 +224,18 @@ def test_an_edited_timeout_survives_a_restart_and_sets_the_patience(play: Play) 
 def round_without_s3(play: Play) -> None:
     play.updates("s0", "s1", "s2")
     if play.phase == "Training":
-        play.wait(TIMEOUT if play.engine.view(play.now).connected == 4 else PATIENCE)
+        play.wait(TIMEOUT)
     evaluate_and_release(play)
 
 
-def test_two_rounds_without_a_slow_silo_give_a_warning_until_it_is_in_time(play: Play) -> None:
+def test_two_rounds_without_a_slow_silo_give_a_warning_that_becomes_a_count(play: Play) -> None:
     round_without_s3(play)
     assert not warned(play)
     round_without_s3(play)
     text = "round after round, 1 silo did not finish in 10000 s: raise spec.rounds.timeoutSeconds"
-    assert warned(play) == warned(play.restart()) == {warnings.SILOS_MISSING: text}
+    assert warned(play) == warned(play.restart()) == {warnings.SILOS_MISSING: f"2 of 2 rounds lacked a silo; {text}"}
     play.whole_round()
-    assert not warned(play)
+    assert warned(play)[warnings.SILOS_MISSING].startswith("2 of 3 rounds lacked a silo; in 2, a silo was still")
 
 
 def test_two_rounds_without_a_dead_silo_give_a_warning(play: Play) -> None:

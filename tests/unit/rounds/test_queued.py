@@ -82,6 +82,7 @@ def test_a_connected_member_does_not_count_as_queued() -> None:
     play.join("s3")
     queued(play, "s3")
     play.join("s0", "s1", "s2")
+    play.whole_round()
     play.updates("s0", "s1", "s2")
     play.leave("s3")
     assert play.phase == "Training"

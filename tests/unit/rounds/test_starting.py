@@ -23,7 +23,7 @@ def test_the_first_round_waits_for_a_member_that_is_starting(updates: int) -> No
     assert "s3" in only(play.join("s3"), do.OpenRound).cohort
     play.leave("s3")
     play.updates("s0", "s1", "s2")
-    play.wait(15)
+    play.wait(100)
     assert of(play.committed(), do.OpenEvaluation), "once it has joined, it is a member like any other"
 
 

@@ -236,3 +236,10 @@ def test_a_quorum_of_all_silos_is_a_warning_only_if_it_could_be_lower(silos: int
         rounds={"total": 3, "quorum": silos},
     )
     assert [event.reason for event in world.events if event.type == "Warning"] == warnings
+
+
+def test_an_edit_of_the_servers_resources_changes_nothing_that_silos_see() -> None:
+    world = started(privacy={"secureAggregation": "Quorum"}, rounds={"total": 3})
+    world.change(server={"resources": {"limits": {"memory": "9Gi"}}})
+    written = {action.obj["kind"] for action in world.plan().actions if isinstance(action, Apply)}
+    assert written == {"ConfigMap", "StatefulSet"}

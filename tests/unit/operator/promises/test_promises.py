@@ -38,10 +38,13 @@ HUBS_OWN = ("FederatedJob", "Silo", "Event", "Lease")  # the hub may write their
 class Story:
     """A sequence of events, during which the promises are checked."""
 
+    cluster_type = Cluster
+    admin_type = Admin
+
     def __init__(self, api: Server | None = None) -> None:
         self.api = api or Server()
-        self.cluster = Cluster(self.api, SILOS)
-        self.admin = Admin(self.cluster)
+        self.cluster = self.cluster_type(self.api, SILOS)
+        self.admin = self.admin_type(self.cluster)
         self.foreign: set[str] = set()  # uids
         self.complete: dict[str, Object] = {}  # jobs by uid, once their status is Complete
         self.cut_off = False  # somebody else has stopped a server
