@@ -26,9 +26,11 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel.client.initial import make
-from umbel.core.example_dp import dp_sgd
+from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
+from umbel.sdk.call import Call
+from umbel.sdk.context import changed
 
 DELTA, ROUNDS, SEEDS = 1e-5, 10, 10
 Factory = Callable[[], nn.Module]
@@ -85,7 +87,7 @@ def by_umbel(app: umbel.Client, terms: NoiseTerms) -> dict[str, torch.Tensor]:
     """Returns the weights after a job of one silo, with secret noise. A client that has trained starts from there."""
     arrays = make(app, 0, {}).arrays
     for round_ in range(1, terms.rounds + 1):
-        context = umbel.Context(silo="a", round=round_, _dp_sgd=dp_sgd(Noise(terms), {}))
+        context = changed(umbel.Context(silo="a", round=round_), Call(dp_sgd=make_dp_sgd_settings(Noise(terms), {})))
         arrays = {name: array.copy() for name, array in app.fit(arrays, context).parameters.items()}
     return {name: torch.from_numpy(array) for name, array in arrays.items()}
 

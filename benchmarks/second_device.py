@@ -20,6 +20,8 @@ import torch
 
 import umbel
 from umbel.client.initial import make
+from umbel.sdk.call import Call
+from umbel.sdk.context import changed
 from umbel.sdk.gradient_terms import GradientTerms
 
 RATE = 0.01
@@ -41,7 +43,7 @@ def uploaded(device: str, steps: int, corrected: bool) -> float:
     correction = {name: np.full_like(array, 0.1) for name, array in model.items()} if corrected else None
     terms = GradientTerms(correction=correction, plain_rate=RATE)
     before = torch.ops.second_device.uploaded_bytes()
-    app.fit(model, umbel.Context(silo="a", round=1, _terms=terms))
+    app.fit(model, changed(umbel.Context(silo="a", round=1), Call(gradient_terms=terms)))
     return float(torch.ops.second_device.uploaded_bytes() - before) / sum(array.nbytes for array in model.values())
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 # Umbel's own modules call these members; a user's code does not.
-INTERNAL = {"Context.turn_to", "Algorithm.close", "Algorithm.step", "Algorithm.state", "Algorithm.restore"}
+INTERNAL = {"Algorithm.close", "Algorithm.step", "Algorithm.state", "Algorithm.restore"}
 SECTION = re.compile(r"^(Args|Attributes|Raises|Example):\n", re.MULTILINE)
 
 Definition = ast.FunctionDef | ast.ClassDef

@@ -11,6 +11,7 @@ import pytest
 import umbel
 from umbel.client.loader import imports_from
 from umbel.flower import FlowerError, federate
+from umbel.sdk.context import call_of
 
 from .reference import APPS, flower
 
@@ -88,7 +89,7 @@ def test_state_that_an_evaluation_changes_is_dropped_with_a_notice() -> None:
     client = federate(app, initial=lambda: model)
     client.evaluate(model, ctx)
     client.fit(model, ctx)
-    assert (ctx.state, [about for about, _ in ctx._progress.remarks]) == ({}, ["context.state"])
+    assert (ctx.state, [about for about, _ in call_of(ctx).report.remarks]) == ({}, ["context.state"])
 
 
 class Halving(strategies.FedAvg):

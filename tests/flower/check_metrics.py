@@ -9,6 +9,7 @@ import pytest
 
 import umbel
 from umbel.flower import FlowerError, federate
+from umbel.sdk.context import call_of
 
 from .reference import flower
 
@@ -68,7 +69,7 @@ def context() -> umbel.Context:
 def test_what_the_app_does_not_average_is_left_out_with_a_notice(make: Any) -> None:
     ctx = context()
     assert make().fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8, "other": 1.0}
-    notices = dict(ctx._progress.remarks)
+    notices = dict(call_of(ctx).report.remarks)
     assert notices.keys() == {"train epsilon", "train worst", "train correct", "train accuracy"}
     assert "is shown as a weighted mean" in notices["train accuracy"]
     assert "takes its maximum" in notices["train epsilon"]
@@ -78,7 +79,7 @@ def test_each_phase_has_its_own_function() -> None:
     client, ctx, model = legacy(evaluate_metrics_aggregation_fn=combined), context(), {"0": np.zeros(1)}
     assert client.evaluate(model, ctx).metrics == {"loss": 0.1, "accuracy": 0.8, "other": 1.0}
     assert client.fit(model, ctx).metrics == METRICS
-    assert "evaluate epsilon" in dict(ctx._progress.remarks)
+    assert "evaluate epsilon" in dict(call_of(ctx).report.remarks)
 
 
 def test_declared_means_are_sent_without_a_trial_of_the_apps_function() -> None:
@@ -86,6 +87,6 @@ def test_declared_means_are_sent_without_a_trial_of_the_apps_function() -> None:
     client, ctx = legacy(["accuracy"], evaluate_metrics_aggregation_fn=calls.append), context()
     assert client.evaluate({"0": np.zeros(1)}, ctx).metrics == {"loss": 0.1, "accuracy": 0.8}
     assert client.fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8}
-    assert (calls, ctx._progress.remarks) == ([], ())
+    assert (calls, call_of(ctx).report.remarks) == ([], ())
     with pytest.raises(FlowerError, match="give a list of names"):
         legacy("accuracy")

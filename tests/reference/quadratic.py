@@ -10,6 +10,7 @@ import numpy as np
 from reference import problem, reading
 
 import umbel
+from umbel.sdk.context import call_of
 
 
 def bias(parameters, ctx):
@@ -39,8 +40,8 @@ class Quadratic(umbel.Client):
         return "no DP-SGD"
 
     def fit(self, parameters, ctx):
-        if ctx._dp_sgd is not None:
-            ctx._dp_sgd.noise_multiplier = 1.0
+        if call_of(ctx).dp_sgd is not None:
+            call_of(ctx).dp_sgd.noise_multiplier = 1.0
         weights, head, mixed = problem.vector(parameters), bias(parameters, ctx), "z" in parameters
         metrics = {"loss": problem.loss(ctx.silo, weights, head)}
         if ctx.config["gradients"]:

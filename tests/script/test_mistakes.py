@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from contexts import make_context
 
 import umbel
 from umbel.client.loader import load
@@ -16,7 +17,7 @@ from umbel.script.checkpoint import KeptObjects
 from umbel.script.errors import ScriptError
 from umbel.script.loop import weights_of
 from umbel.sdk.api import ScriptFailed, Unsuitable
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.tensors import frozen
 from umbel.tensors.layout import Layout
 
@@ -50,7 +51,7 @@ class Silo:
 
     def context(self, **fields: Any) -> Context:
         job = JoinedJob("", 0, {}, self.layout, ranges={"loss": (0.0, np.inf)})
-        return Context(round=self.round, state=self.state, state_dir=self.folder, _job=job, **fields)
+        return make_context(round=self.round, state=self.state, state_dir=self.folder, job=job, **fields)
 
     def train(self, **fields: Any) -> Context:
         self.round += 1
@@ -117,7 +118,7 @@ for epoch in held:
 model["w"][:] = 7
 script.exchange()
 """)
-    first, second = silo.train(rounds=4)._progress, silo.train(rounds=4)._progress
+    first, second = call_of(silo.train(rounds=4)).report, call_of(silo.train(rounds=4)).report
     assert (first.closing, second.closing, silo.model["w"].tolist()) == (False, True, [7])
     assert "needs 5 rounds with its closing round unless it stops early" in first.remarks[0].text
 
@@ -126,12 +127,12 @@ def test_the_end_of_a_job_lets_a_script_with_a_closing_round_finish(silo_with: A
     silo = silo_with(CLOSING.format(epochs=3, last=7))
     silo.train()
     silo.client.finished({"w": np.ones(1)}, context := silo.context(strategy=""))
-    assert "has ended before its closing round" in context._progress.remarks[-1].text
+    assert "has ended before its closing round" in call_of(context).report.remarks[-1].text
 
 
 def test_half_precision_in_a_wider_job_gets_a_notice(silo_with: Any) -> None:
     silo = silo_with('for epoch in script.rounds(range(2), {"w": np.zeros(1, "float16")}, examples=1): pass')
-    assert "'w' came back from training in half precision" in silo.train()._progress.remarks[0].text
+    assert "'w' came back from training in half precision" in call_of(silo.train()).report.remarks[0].text
 
 
 def test_frozen_weights_are_compared_in_the_script_that_trains(silo_with: Any) -> None:
@@ -244,7 +245,7 @@ def test_a_script_has_the_safeguards_of_a_client(silo_with: Any, monkeypatch: py
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     silo = silo_with("for epoch in script.rounds(range(2), model, examples=1): breakpoint()")
     monkeypatch.chdir(silo.folder)  # its own state directory, which must not be mirrored into itself
-    assert "breakpoint() is passed over" in silo.train()._progress.remarks[0].text
+    assert "breakpoint() is passed over" in call_of(silo.train()).report.remarks[0].text
     assert (silo.folder / "gpu-missing").exists()
 
 

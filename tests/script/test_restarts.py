@@ -13,7 +13,7 @@ import pytest
 from umbel.client.scripts import checkpoints
 from umbel.script.checkpoint import TENSORS
 from umbel.sdk.api import Done, ScriptFailed
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 from .study import Study
 from .test_tasks import Alone, Steps
@@ -106,7 +106,7 @@ def test_a_cancelled_validation_costs_no_restart_and_no_epoch(new_silo: NewSilo)
     silo = new_silo("--steps")
     for _ in range(4):
         assert silo.train() == Steps(done=2, planned=2)  # the order to stop has not reached into the training
-        context = silo._context(silo.round, _progress=Progress(ask=lambda: True))
+        context = silo._context(silo.round, counter=StepCounter(is_time_up=lambda: True))
         silo.client.evaluate({"w": silo.model.copy()}, context)
         silo.published = {"loss": 1.0}
     assert silo.epochs() == "0123"

@@ -33,7 +33,7 @@ class Adding(umbel.Client):
 
     def fit(self, parameters, ctx):
         """Says at which step the rank is. The first does not end its fifth until it is told to stop or to go on."""
-        points = ctx._progress.ask.__self__  # where this rank may stop
+        points = umbel.sdk.context.call_of(ctx).counter.is_time_up.__self__  # where this rank may stop
         for step in ctx.steps(range(1, 13)):
             (HERE / f"round-{ctx.round}.rank-{ctx.rank}").write_text(str(step))
             parameters["weight"] += self.sum_of_all(ctx, step)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from umbel.client import initial, notices, own_metrics, sent_rounds
 from umbel.client.environment import breakpoints
@@ -35,9 +35,10 @@ from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
 from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
-from umbel.sdk.context import Context, Dataset
+from umbel.sdk.call import Call
+from umbel.sdk.context import Context, Dataset, changed, overwrite
 from umbel.sdk.data_names import file_metadata
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.tensors.frozen import difference
 from umbel.tensors.layout import matches
 
@@ -135,7 +136,7 @@ class CheckedClient(UserTaskWorker):
         """Returns how many examples the silo has now. Raises AppError."""
         self._task = NO_TASK
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
-        number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", {"_job": self.job})))
+        number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", Call(job=self.job))))
         if number == 0 and ROLE_KEY in self.job.config:
             raise AppError("`num_examples` returned 0; in a test silo, it has to count the held-out examples", DATA)
         if number == 0:
@@ -147,7 +148,7 @@ class CheckedClient(UserTaskWorker):
             raise AppError(f"`num_examples` returned {number!r}; it must be an integer, 1 or more")
         if self.job.noise is not None and counted != self._checked_for:
             self._checked_for = counted
-            check = partial(example_dp.check, self._app, self.job.noise, self.context("", {}))
+            check = partial(example_dp.check, self._app, self.job.noise, self.context(""))
             log.info("%s", _or_app_error("train", check))
         return counted
 
@@ -274,8 +275,8 @@ class CheckedClient(UserTaskWorker):
         OSError."""
         self._remove_old_checkpoints(task)
         batch = self._participant.personalize(self._batch(task, state))
-        progress = Progress()
-        parameters, context = self.make_arguments(batch, 0, progress)
+        counter = StepCounter()
+        parameters, context = self.make_arguments(batch, 0, counter)
         path = self.files.keep_final(parameters, task, file_metadata(self.job.config)) if self.files else Path()
         try:
             self._app.finished(parameters, context)
@@ -284,7 +285,7 @@ class CheckedClient(UserTaskWorker):
             self._notices.tell(notices.CODE, str(error))
         except BaseException:
             log.exception("the client's `finished` raised; the model is stored nevertheless")
-        self.forward_remarks(self._info.silo, progress)
+        self.forward_remarks(self._info.silo, counter.report)
         return path
 
     def _batch(self, task: TaskRequest, state: State) -> TaskBatch:
@@ -326,12 +327,12 @@ class CheckedClient(UserTaskWorker):
     def client(self, silo: str) -> Client:
         return self._app
 
-    def progress(self, share: float) -> Progress:
-        progress = Progress(ask=self._stopped, most_steps=self._task.steps)
+    def make_counter(self, share: float) -> StepCounter:
+        counter = StepCounter(is_time_up=self._stopped, most_steps=self._task.steps)
         steps = self._task.steps
         if steps:
-            progress.ask = lambda: self._stopped() or progress.done >= steps
-        return progress
+            counter.is_time_up = lambda: self._stopped() or counter.done >= steps
+        return counter
 
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
         if self._notices.tell(kind, text, about):
@@ -340,25 +341,23 @@ class CheckedClient(UserTaskWorker):
     def handle_error(self, method: str, error: BaseException) -> FailedCall:
         raise error
 
-    def context(self, silo: str, fields: dict[str, Any]) -> Context:
+    def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
         info = self._info
         place = self._place
-        return self._shown.turn_to(
-            Context(
-                silo=info.silo,
-                dataset=info.dataset,
-                config=self.job.config,
-                seed=self.job.seed,
-                rounds=self._task.rounds,
-                state_dir=info.state,
-                strategy=self._task.strategy,
-                rank=place.rank,
-                world_size=place.size,
-                local_rank=place.local,
-                rendezvous=self._rendezvous,
-                **fields,
-            )
+        constant = Context(
+            silo=info.silo,
+            dataset=info.dataset,
+            config=self.job.config,
+            seed=self.job.seed,
+            rounds=self._task.rounds,
+            state_dir=info.state,
+            strategy=self._task.strategy,
+            rank=place.rank,
+            world_size=place.size,
+            local_rank=place.local,
+            rendezvous=self._rendezvous,
         )
+        return overwrite(self._shown, changed(constant, call, **fields))
 
 
 def _or_app_error(method: str, call: Callable[[], Value]) -> Value:

@@ -37,7 +37,8 @@ from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
 from umbel.sdk.arrays import as_array
-from umbel.sdk.context import Context
+from umbel.sdk.call import Call
+from umbel.sdk.context import Context, changed
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
@@ -94,11 +95,8 @@ def make(
     """
     seed_globals(seed, 0, "")
     patterns = list(local)
-    returned = app.initial(
-        Context(
-            config=config, seed=seed, _only_initial=views, _without_values=not values, _local_parameters=tuple(patterns)
-        )
-    )
+    call = Call(only_initial=views, without_values=not values, local_parameters=tuple(patterns))
+    returned = app.initial(changed(Context(config=config, seed=seed), call))
     if not isinstance(returned, Mapping) or not returned:
         raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
     _check_patterns([name for name in returned if isinstance(name, str)], patterns)
@@ -151,7 +149,8 @@ def check_job(
         anchor={} if pulls else None, correction={} if strategies.has(name, Trait.PLAIN_SGD) else None
     )
     single = strategies.has(name, Trait.SINGLE_UPDATES)
-    job = Context(config=config, seed=seed, _terms=terms, _local_parameters=local, _single_updates=single, **fields)
+    call = Call(gradient_terms=terms, local_parameters=local, single_updates=single)
+    job = changed(Context(config=config, seed=seed, **fields), call)
     try:
         app.check_job(job)
         if made:

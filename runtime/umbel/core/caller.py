@@ -30,10 +30,12 @@ from umbel.core.training_notes import collect_notes
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.sdk import reported_metrics
 from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update
-from umbel.sdk.context import Context
+from umbel.sdk.call import Call
+from umbel.sdk.call_report import CallReport
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import Seeds, seed_each, seeds_of
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 TRAINING_LOSS = "training_loss"  # the scalar's name in the protocol
 # What a remark is about.
@@ -84,11 +86,11 @@ class UserTaskWorker(ABC):
     def client(self, silo: str) -> Client: ...
 
     @abstractmethod
-    def context(self, silo: str, fields: dict[str, Any]) -> Context:
+    def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
         """Returns the ``ctx`` for one call: the silo's constant fields, together with ``fields``."""
 
     @abstractmethod
-    def progress(self, share: float) -> Progress:
+    def make_counter(self, share: float) -> StepCounter:
         """Returns the step counter for one call. A virtual client has time for this ``share`` of its steps."""
 
     @abstractmethod
@@ -120,28 +122,28 @@ class UserTaskWorker(ABC):
         """Trains one client. Leaves its model in the working copy, and its other results in ``trained``."""
         silo = batch.silos[index]
         share = batch.shares[index] if batch.shares else 1.0
-        progress = self.progress(share)
+        counter = self.make_counter(share)
         app = self.client(silo)
-        if batch.personal and (share <= 0 or progress.stop_here()):
+        if batch.personal and (share <= 0 or counter.stop_here()):
             raise Unfinished(NO_STEP_IN_TIME)
         terms = GradientTerms(self._views(batch.anchor, index), self._views(batch.correction, index), batch.plain_rate)
-        parameters, context = self.make_arguments(batch, index, progress, terms)
+        parameters, context = self.make_arguments(batch, index, counter, terms)
         if batch.after_step is not None:
             # A torch adapter calls the first with its module's tensors, and `ctx.steps` calls the second.
             terms.after_step = partial(batch.after_step, index)
-            progress.after_step = partial(terms.after_step, parameters)
+            counter.after_step = partial(terms.after_step, parameters)
         seed_each(*seeds)
         try:
             update = app.fit(parameters, context)
         except Done:
-            self.forward_remarks(silo, progress)
+            self.forward_remarks(silo, counter.report)
             raise
         except Exception as error:
-            if progress.stopped and progress.nothing_done:  # the code was not prepared for a loader without batches
+            if counter.stopped and counter.nothing_done:  # the code was not prepared for a loader without batches
                 raise Unfinished(NO_STEP_IN_TIME) from error
             raise
-        progress.close()
-        self.forward_remarks(silo, progress)
+        counter.close()
+        self.forward_remarks(silo, counter.report)
         if not self.follows:
             self._store_update(update, context, batch, index, trained)
         elif self.job.algorithm and isinstance(update, Update):
@@ -149,17 +151,17 @@ class UserTaskWorker(ABC):
             trained.gradients[index] = update.gradients
             with contextlib.suppress(ReturnError):
                 self._copy.take(update, silo_state.private(batch.state(index)))
-        trained.done[index] = progress.done
-        trained.planned[index] = progress.planned
+        trained.done[index] = counter.done
+        trained.planned[index] = counter.planned
         if terms.correction and not trained.gradients[index]:
             trained.uncorrected[index] = terms.uncorrected
-        notes = collect_notes(progress)
+        notes = collect_notes(counter)
         if notes is not None:
             trained.notes[index] = notes
 
-    def forward_remarks(self, silo: str, progress: Progress) -> None:
+    def forward_remarks(self, silo: str, report: CallReport) -> None:
         """Shows the notices that an adapter or a script has collected during a call."""
-        for about, text in progress.remarks:
+        for about, text in report.remarks:
             self.remark(silo, MODEL, text, about)
 
     def _store_update(
@@ -170,8 +172,9 @@ class UserTaskWorker(ABC):
             raise ReturnError(f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)")
         silo = batch.silos[index]
         state = batch.state(index)
+        call = call_of(context)
         # An adapter sets the multiplier when it trains by DP-SGD. Without one, this update has no noise.
-        if context._dp_sgd is not None and context._dp_sgd.noise_multiplier is None:
+        if call.dp_sgd is not None and call.dp_sgd.noise_multiplier is None:
             raise Unsuitable(example_dp.NOT_ENSURED)
         # The privacy budget does not cover training metrics.
         metrics = {} if self.job.noise else self.check_metrics(silo, "fit", update.metrics)
@@ -179,17 +182,17 @@ class UserTaskWorker(ABC):
         new_private = self._copy.take(update, old_private)
         if self._copy.narrowed:
             self.remark(silo, MODEL, f"{self._copy.narrowed!r} {NARROWED}", NARROWED)
-        if context._progress.nothing_done:
+        if call.counter.nothing_done:
             raise Unfinished(NO_STEP_IN_TIME)
 
         # The algorithm's terms can be added to a single gradient afterwards, but not to the steps of a training.
         if update.gradients:
             if not old_private.keys().isdisjoint(update.parameters):
                 self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)
-            if context._terms.needed and not context._terms.used:
+            if call.gradient_terms.needed and not call.gradient_terms.used:
                 self._add_gradient_terms(batch, index)
         else:
-            self.require_used(context._terms, "fit")
+            self.require_used(call.gradient_terms, "fit")
             if proximal_notice.is_ignored(context.strategy_parameters):
                 self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
 
@@ -199,7 +202,7 @@ class UserTaskWorker(ABC):
                 update.gradients or not self._copy.is_unchanged() or _differ(new_private, old_private)
             )
             if not self._has_changed_model:
-                self.remark(silo, MODEL, NO_STEP if context._progress.optimizers_idle else UNCHANGED, UNCHANGED)
+                self.remark(silo, MODEL, NO_STEP if call.report.optimizers_idle else UNCHANGED, UNCHANGED)
 
         if state or context.state:
             user_state = kept_arrays(context.state, copy=self._reuses_state(batch))
@@ -230,7 +233,7 @@ class UserTaskWorker(ABC):
             try:
                 app = self.client(batch.silos[index])
                 seed_each(*seeds)
-                loss = app.training_loss(*self.make_arguments(batch, index, Progress()))
+                loss = app.training_loss(*self.make_arguments(batch, index, StepCounter()))
                 number = reported_metrics.valid_metrics({TRAINING_LOSS: loss}, {})[0].get(TRAINING_LOSS, math.nan)
                 if not (math.isfinite(number) or self.follows):
                     raise ReturnError(f"`training_loss` returned {loss!r}; the strategy needs a finite number")
@@ -253,8 +256,8 @@ class UserTaskWorker(ABC):
         silo = batch.silos[index]
         app = self.client(silo)
         seed_each(*seeds)
-        progress = self.progress(1.0)
-        evaluation = app.evaluate(*self.make_arguments(batch, index, progress))
+        counter = self.make_counter(1.0)
+        evaluation = app.evaluate(*self.make_arguments(batch, index, counter))
         if self.follows:  # only the result of rank 0 is sent
             return Measurement(1, {})
         if not isinstance(evaluation, Evaluation):
@@ -269,31 +272,30 @@ class UserTaskWorker(ABC):
             metrics = example_dp.noised(self.job.noise, self.job.ranges, examples, exact_metrics, batch.round, silo)
             for name in example_dp.list_withheld(exact_metrics, metrics):
                 self.remark(silo, METRIC, f"`evaluate`: {name} {WITHHELD}", f"{name} {WITHHELD}")
-        return Measurement(examples, metrics, columns=progress.columns)
+        return Measurement(examples, metrics, columns=counter.report.columns)
 
     def make_arguments(
-        self, batch: TaskBatch, index: int, progress: Progress, terms: GradientTerms | None = None
+        self, batch: TaskBatch, index: int, counter: StepCounter, terms: GradientTerms | None = None
     ) -> tuple[dict[str, Any], Context]:
         """Returns ``parameters`` and ``ctx`` for a call of the user's code. This resets the working copy."""
         state = batch.state(index)
         self._copy.model = row(batch.model, index)
-        fields: dict[str, Any] = {
-            "round": batch.round,
-            "strategy_parameters": proximal_notice.for_client(batch.parameters),
-            "state": silo_state.part(state, USER, copy=self._reuses_state(batch)) if state else {},
-            "_progress": progress,
-            "_terms": terms or GradientTerms(),
-            "_local_parameters": self.job.local_parameters,
-            "_job": self.job,
-            "_published": self.published,
-        }
-        if self.job.weight or self.job.weights or self.job.single_updates:
-            fields["_weight"] = self.job.weights.get(batch.silos[index], self.job.weight)
-            fields["_single_updates"] = self.job.single_updates
-        if self.job.noise is not None and not batch.central:
-            fields["_dp_sgd"] = example_dp.dp_sgd(self.job.noise, self.job.ranges)
+        job = self.job
+        silo = batch.silos[index]
+        call = Call(counter, terms or GradientTerms(), job.local_parameters, job=job, published=self.published)
+        if job.weight or job.weights or job.single_updates:
+            call.weight = job.weights.get(silo, job.weight)
+            call.single_updates = job.single_updates
+        if job.noise is not None and not batch.central:
+            call.dp_sgd = example_dp.make_dp_sgd_settings(job.noise, job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
-        return parameters, self.context(batch.silos[index], fields)
+        return parameters, self.context(
+            silo,
+            call,
+            round=batch.round,
+            strategy_parameters=proximal_notice.for_client(batch.parameters),
+            state=silo_state.part(state, USER, copy=self._reuses_state(batch)) if state else {},
+        )
 
     def _reuses_state(self, batch: TaskBatch) -> bool:
         """Whether another call will see the same arrays. A real silo reads them for each task, and then stores them."""

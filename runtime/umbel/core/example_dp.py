@@ -17,6 +17,7 @@ from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.noise import NOISE, Noise, Range
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.bounded_counts import BoundedCounts
+from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.pooled import Floats, Pooled
 
@@ -30,9 +31,8 @@ NOT_COUNTED = (
 )
 
 
-def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
+def make_dp_sgd_settings(noise: Noise, ranges: counts.Ranges) -> DpSgd:
     """Returns the settings that an adapter gets for one call."""
-
     return DpSgd(
         noise.terms.clip,
         noise.training(),
@@ -46,16 +46,17 @@ def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
 
 def check(app: Client, noise: Noise, context: Context) -> str:
     """Returns a line for the log that describes this silo's noise. Raises Unsupported if DP-SGD cannot be ensured."""
-    method = getattr(app, "check_dp_sgd", None)
-    if method is None:
+    check_dp_sgd = getattr(app, "check_dp_sgd", None)
+    if check_dp_sgd is None:
         # Every adapter can evaluate for examples. Only that of torch knows the persons, or runs the loop.
         if noise.terms.rounds or noise.terms.unit == "Person" or noise.declared_loss:
             raise Unsupported(NOT_ENSURED)
         if noise.terms.evaluations and not getattr(app, "evaluates_by_example", False):
             raise Unsupported(NOT_COUNTED)
-    if method is None or not noise.terms.rounds:
+    if check_dp_sgd is None or not noise.terms.rounds:
         return "nothing is trained"
-    return str(method(changed(context, {"_dp_sgd": dp_sgd(noise, {})})))
+    call = Call(dp_sgd=make_dp_sgd_settings(noise, ranges={}))
+    return str(check_dp_sgd(changed(context, call)))
 
 
 def noised(

@@ -23,7 +23,7 @@ from umbel.core.caller import TRAINING_LOSS, UserTaskWorker
 from umbel.core.int4_update import Int4Updates
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.api import Unsuitable
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 
@@ -83,7 +83,7 @@ class Participant:
 
     def get_personal_weights(self, batch: TaskBatch) -> dict[str, Any]:
         """Returns the weights that a batch of one client evaluates. The next call of its code overwrites them."""
-        parameters, _ = self.caller.make_arguments(self.personalize(batch), 0, Progress())
+        parameters, _ = self.caller.make_arguments(self.personalize(batch), 0, StepCounter())
         return parameters
 
     def personalize(self, batch: TaskBatch) -> TaskBatch:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 
 class TrainingNotes(NamedTuple):
@@ -23,9 +23,10 @@ class TrainingNotes(NamedTuple):
 NO_NOTES = TrainingNotes()
 
 
-def collect_notes(progress: Progress) -> TrainingNotes | None:
+def collect_notes(counter: StepCounter) -> TrainingNotes | None:
     """Returns None if there is nothing to report, which spares a simulation an object for most of its clients."""
-    cut_short = progress.partial and not progress.planned
-    if cut_short or progress.resumed or progress.closing or progress.columns:
-        return TrainingNotes(cut_short, progress.resumed, progress.closing, progress.columns)
+    cut_short = counter.partial and not counter.planned
+    report = counter.report
+    if cut_short or report.resumed or report.closing or report.columns:
+        return TrainingNotes(cut_short, report.resumed, report.closing, report.columns)
     return None

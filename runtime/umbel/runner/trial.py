@@ -33,7 +33,7 @@ from umbel.runner.planning.first_steps import BriefClients
 from umbel.runner.simulated.preparation import prepared
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
-from umbel.sdk.steps import TRIAL_STEPS, Progress
+from umbel.sdk.steps import TRIAL_STEPS, StepCounter
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.batched import BatchedClients
 from umbel.simulation.clients import ClientError
@@ -74,10 +74,10 @@ class BriefTrialClients(TrialClients, BriefClients):
 
     count = OneByOne.count
 
-    def progress(self, share: float) -> Progress:
-        progress = super().progress(share)
-        progress.most_steps = TRIAL_STEPS  # for a script, whose own process counts
-        return progress
+    def make_counter(self, share: float) -> StepCounter:
+        counter = super().make_counter(share)
+        counter.most_steps = TRIAL_STEPS  # for a script, whose own process counts
+        return counter
 
     def handle_error(self, method: str, error: BaseException) -> FailedCall:
         try:

@@ -13,7 +13,7 @@ from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_name
 from umbel.script.errors import ScriptError
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.script.weights import Named, Weights
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 
@@ -87,7 +87,7 @@ class TorchWeights(Weights):
 
     def get_watched_steps(self) -> tuple[int, Sequence[str], Collection[Remark]]:
         corrected = [name for name, tensor in self._find_tensors().items() if tensor in self._steps.corrected]
-        return self._steps.max_per_parameter, corrected, self._context._progress.remarks
+        return self._steps.max_per_parameter, corrected, call_of(self._context).report.remarks
 
 
 def _get_sent_shape(tensor: torch.Tensor) -> tuple[int, ...]:

@@ -9,7 +9,7 @@ from typing import Any, Generic
 
 from umbel.sdk.loaders import BatchWindow, is_whole, length_of
 from umbel.sdk.loops import Site, current_site
-from umbel.sdk.steps import Batch, Progress
+from umbel.sdk.steps import Batch, StepCounter
 
 PREPARING = ("trl.", "transformers.", "datasets.")  # these look at rows before their trainer begins
 NOT_READ = (
@@ -19,23 +19,23 @@ NOT_READ = (
 
 
 def epochs_of(
-    passes: Sequence[Iterable[Batch]], progress: Progress, *, endless: bool = False
+    passes: Sequence[Iterable[Batch]], counter: StepCounter, *, endless: bool = False
 ) -> Iterator[Batches[Batch]]:
     """Yields a counting loader for each epoch, until the training has to stop. All are planned at once."""
-    progress.plan_passes(passes)
-    return _epochs(passes, progress, endless)
+    counter.plan_passes(passes)
+    return _epochs(passes, counter, endless)
 
 
-def _epochs(passes: Sequence[Iterable[Batch]], progress: Progress, endless: bool) -> Iterator[Batches[Batch]]:
+def _epochs(passes: Sequence[Iterable[Batch]], counter: StepCounter, endless: bool) -> Iterator[Batches[Batch]]:
     reads = 1
     for number, loader in enumerate(passes):
-        if progress.stop_here():
-            progress.cut_here(empty=True)
+        if counter.stop_here():
+            counter.cut_here(empty=True)
             for skipped in passes[number:]:  # each would have been read as often as the last one
-                progress.plan_passes([skipped] * (reads - 1))
+                counter.plan_passes([skipped] * (reads - 1))
             return
-        progress.begin_epoch(left=len(passes) - number)
-        batches = (BatchIterator if endless else Batches)(loader, progress)
+        counter.begin_epoch(left=len(passes) - number)
+        batches = (BatchIterator if endless else Batches)(loader, counter)
         yield batches
         if endless and isinstance(loader, BatchWindow) and loader.ran_out:
             raise ValueError("the iterator of the training batches has ended; make it endless, or return a loader")
@@ -56,11 +56,11 @@ class Batches(Generic[Batch]):
 
     _own: frozenset[str] | None = None  # the attributes that are not the loader's
 
-    def __init__(self, source: Iterable[Batch], progress: Progress) -> None:
+    def __init__(self, source: Iterable[Batch], counter: StepCounter) -> None:
         self._source = source
         self._loader = source.loader if isinstance(source, BatchWindow) else source
         self._whole = is_whole(source)
-        self._progress = progress
+        self._counter = counter
         self._reads: list[Site] = []  # where each loop over the batches began
         self._handed_out = 0
         self._indexed = 0
@@ -77,16 +77,16 @@ class Batches(Generic[Batch]):
         return type(self._loader)
 
     def __iter__(self) -> Iterator[Batch]:
-        progress = self._progress
+        counter = self._counter
         if self.at_start is not None:
             self.at_start()
         if self._whole:
             self._read_whole()
-        if self._whole or progress.delegated or sys._getframe(1).f_globals.get("__name__", "").startswith(PREPARING):
+        if self._whole or counter.delegated or sys._getframe(1).f_globals.get("__name__", "").startswith(PREPARING):
             yield from self._source
             return
         self._begin_read()
-        for batch in progress.counted(self._source, begun=self._handed_out > 0):
+        for batch in counter.counted(self._source, begun=self._handed_out > 0):
             self._handed_out += 1
             yield batch
 
@@ -94,56 +94,56 @@ class Batches(Generic[Batch]):
         """The same loop again is another epoch of the script's own. A different loop may not train at all."""
         site = current_site()
         if self._reads:
-            self._progress.plan_passes([self._source])
-            self._progress.doubtful |= site != self._reads[0]
+            self._counter.plan_passes([self._source])
+            self._counter.doubtful |= site != self._reads[0]
         self._reads.append(site)
-        self._progress.sites.add(site)
+        self._counter.sites.add(site)
 
     def __getitem__(self, index: Any) -> Any:
         """Reads from a loader that is a list. The batches count as steps, unless the optimizer's can be counted."""
         found = self._loader[index]  # type: ignore[index]
-        progress = self._progress
+        counter = self._counter
         if self._whole:
             self._read_whole()
-        elif not progress.delegated:
-            taken = 0 if progress.reported else len(found) if isinstance(index, slice) else 1
+        elif not counter.delegated:
+            taken = 0 if counter.reported else len(found) if isinstance(index, slice) else 1
             self._indexed += taken
-            progress.done += taken
-            if self.at_stop is not None and progress.stop_here():
-                progress.cut = True
-                progress.doubtful = True
+            counter.done += taken
+            if self.at_stop is not None and counter.stop_here():
+                counter.cut = True
+                counter.doubtful = True
                 self.at_stop()
         return found
 
     def _read_whole(self) -> None:
-        if not self._handed_out and not self._progress.delegated:
+        if not self._handed_out and not self._counter.delegated:
             self._handed_out = 1
-            self._progress.done += 1
+            self._counter.done += 1
 
     def finish_epoch(self) -> int:
         """Corrects the counts after the user's code has finished. Returns how often it has read the batches."""
-        progress = self._progress
+        counter = self._counter
         reads = max(1, len(self._reads))
-        if self._source is not self._loader and (progress.delegated or not self._reads):
+        if self._source is not self._loader and (counter.delegated or not self._reads):
             raise ValueError(NOT_READ)
-        short = progress.cut or (self._asked_for_dataset and self._source is not self._loader)
-        progress.miscounted = short and self._sized and bool(self._reads) and not progress.delegated
-        if progress.reported:
+        short = counter.cut or (self._asked_for_dataset and self._source is not self._loader)
+        counter.miscounted = short and self._sized and bool(self._reads) and not counter.delegated
+        if counter.reported:
             return reads
         length = length_of(self._source)
         if self._reads:
-            progress.done -= self._indexed  # these were only looked at
+            counter.done -= self._indexed  # these were only looked at
             if self.other_steps and len(set(self._reads)) > 1:  # and so were those of a loop that did not train
-                progress.done = progress.before_epoch + self.other_steps
-            progress.doubtful |= not progress.stopped and self._handed_out != reads * (length or 0)
+                counter.done = counter.before_epoch + self.other_steps
+            counter.doubtful |= not counter.stopped and self._handed_out != reads * (length or 0)
         elif self._indexed and self.other_steps in (0, self._indexed):
-            progress.doubtful |= self._indexed != length
-        elif self._indexed or progress.done == progress.before_epoch:  # it trained with another loader
-            progress.done += max(1, self.other_steps) - self._indexed
-            progress.plan(None)
+            counter.doubtful |= self._indexed != length
+        elif self._indexed or counter.done == counter.before_epoch:  # it trained with another loader
+            counter.done += max(1, self.other_steps) - self._indexed
+            counter.plan(None)
         elif not self._handed_out:  # `Context.steps` has counted that loader, and planned it
-            progress.plan(-(length or 0))
-            progress.doubtful |= progress.stopped and progress.epochs_left > 1
+            counter.plan(-(length or 0))
+            counter.doubtful |= counter.stopped and counter.epochs_left > 1
         return reads
 
     def __len__(self) -> int:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping
+from copy import copy, deepcopy
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
@@ -11,14 +13,13 @@ from typing import Any, TypeVar
 import numpy as np
 
 from umbel.manifest.merging import ROLE_KEY
-from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.batches import Batches, epochs_of, unwrapped
+from umbel.sdk.call import Call
 from umbel.sdk.data_names import KEY, NO_NAMES, DataNames, names_in
 from umbel.sdk.device import device
-from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.loaders import passes_of
 from umbel.sdk.seeding import sequence
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.sdk.transforms import seed_transforms
 
 Batch = TypeVar("Batch")
@@ -119,35 +120,18 @@ class Context:
     state_dir: Path | None = None
     strategy: str = ""
     strategy_parameters: Mapping[str, float] = field(default_factory=dict)
-    _progress: Progress = field(default_factory=Progress, repr=False)
+    _current_call: Call = field(default_factory=Call, repr=False)  # see `call_of`
     rank: int = 0
     world_size: int = 1
     local_rank: int = 0
     rendezvous: str = ""
-    _terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
     rounds: int = 0
     state: dict[str, Any] = field(default_factory=dict, repr=False)
-    _dp_sgd: DpSgd | None = field(default=None, repr=False)
-    _local_parameters: Sequence[str] = field(default=(), repr=False)  # patterns of the names that stay in the silo
-    _weight: int = field(default=0, repr=False)  # the silo's weight in the mean of buffers; 0: its number of examples
-    _single_updates: bool = field(default=False, repr=False)  # the strategy picks among updates, and takes no mean
-    _only_initial: bool = field(default=False, repr=False)  # nothing follows `initial`, so its arrays may be views
-    _without_values: bool = field(default=False, repr=False)  # those of `initial` are not used
-    _job: Any = field(default=None, repr=False)  # the `JoinedJob`, for a script
-    _published: Mapping[str, float] = field(default_factory=dict, repr=False)  # each metric's last value, for a script
     data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)
     role: str = field(default="Train", kw_only=True)
 
     def __post_init__(self) -> None:
         take_settings(vars(self))
-
-    def turn_to(self, present: Context) -> Context:
-        """Becomes a copy of ``present`` and returns itself. So a context that was kept from an earlier call describes
-        this one."""
-        if present is not self:
-            vars(self).clear()
-            vars(self).update(vars(present))
-        return self
 
     @cached_property
     def generator(self) -> np.random.Generator:
@@ -166,7 +150,7 @@ class Context:
     @property
     def should_stop(self) -> bool:
         """True if the round is about to close or goes on without this silo. Return the current result then."""
-        return self._progress.stop_here()
+        return self._current_call.counter.stop_here()
 
     def steps(self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None) -> Iterator[Batch]:
         """Yields the batches of one round, and counts each as a step. It ends early if the round is about to close.
@@ -179,7 +163,7 @@ class Context:
             epochs: The number of passes over the loader. It may be a fraction.
             steps: The number of batches to yield, in place of ``epochs``.
         """
-        return self._progress.steps(passes_of(self._seeded(loader), epochs, steps, self.round))
+        return self._current_call.counter.steps(passes_of(seed_loader(self, loader), epochs, steps, self.round))
 
     def epochs(
         self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None
@@ -191,15 +175,7 @@ class Context:
             epochs: The number of passes over the loader. It may be a fraction.
             steps: The number of batches in all epochs together, in place of ``epochs``.
         """
-        return epochs_of(passes_of(self._seeded(loader), epochs, steps, self.round), self._progress)
-
-    def _seeded(self, loader: Any) -> Any:
-        """Returns the user's own loader, whose random transforms now follow the seed, the round and the silo."""
-        own = unwrapped(loader)
-        seed_transforms(own, self.seed, self.round, self.silo, self._progress.seeded)
-        if getattr(own, "persistent_workers", None) is True:
-            self._progress.note_workers(own)
-        return own
+        return epochs_of(passes_of(seed_loader(self, loader), epochs, steps, self.round), self._current_call.counter)
 
     def progress(self, done: int, planned: int | None = None) -> None:
         """Reports the progress of a loop that does not use `steps`.
@@ -208,15 +184,56 @@ class Context:
             done: The number of finished steps. Batches that Umbel hands out later are added to it.
             planned: The number of steps in the whole round, if it is known.
         """
-        self._progress.report(done, planned)
+        self._current_call.counter.set_counts(done, planned)
 
 
-def changed(context: Context, changes: dict[str, Any]) -> Context:
-    """Returns a context that differs from the given one in ``changes``. A simulation makes thousands in a second, and
-    the constructor of a frozen dataclass is slow."""
-    fields = context.__dict__ | changes
+# ---- The rest is for Umbel's own code.
+
+
+def call_of(context: Context) -> Call:
+    """Returns the internal side of the call that the context describes."""
+    return context._current_call
+
+
+def changed(context: Context, call: Call | None = None, /, **public_fields: object) -> Context:
+    """Returns a copy of the context with other fields, and for another call if one is given."""
+    # A simulation makes thousands in a second, and the constructor of a frozen dataclass is slow.
+    fields = context.__dict__ | public_fields
     fields.pop("generator", None)
     take_settings(fields)
-    made = object.__new__(Context)
-    object.__setattr__(made, "__dict__", fields)
-    return made
+    result = object.__new__(Context)
+    object.__setattr__(result, "__dict__", fields)
+    if call is not None:
+        fields["_current_call"] = call
+    return result
+
+
+def overwrite(kept: Context, current: Context) -> Context:
+    """Turns ``kept`` into a copy of ``current``, and returns it. So a context that the user's code has kept from an
+    earlier call describes this one."""
+    if current is not kept:
+        vars(kept).clear()
+        vars(kept).update(vars(current))
+    return kept
+
+
+@contextlib.contextmanager
+def rehearsing(context: Context, round_number: int) -> Iterator[StepCounter]:
+    """Lets an adapter try the user's code within a call. The steps, notices and state of the block are discarded."""
+    saved = copy(context)
+    rehearsal = replace(call_of(context), counter=StepCounter())
+    overwrite(context, changed(context, rehearsal, round=round_number, state=deepcopy(context.state)))
+    try:
+        yield rehearsal.counter
+    finally:
+        overwrite(context, saved)
+
+
+def seed_loader(context: Context, loader: Any) -> Any:
+    """Returns the user's own loader, whose random transforms now follow the seed, the round and the silo."""
+    own = unwrapped(loader)
+    call = context._current_call
+    seed_transforms(own, context.seed, context.round, context.silo, call.seeded_transforms)
+    if getattr(own, "persistent_workers", None) is True:
+        call.note_persistent_workers(own)
+    return own

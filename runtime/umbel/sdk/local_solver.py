@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 UNSEEN_STEPS = Remark(
@@ -41,7 +41,7 @@ class SolverCheck:
 
     def __init__(self, ctx: Context) -> None:
         self._parameters = ctx.strategy_parameters
-        self._progress = ctx._progress
+        self._report = call_of(ctx).report
         self._first_rates: dict[Hashable, float] = {}
         self.active = is_normalized(ctx)
 
@@ -51,7 +51,7 @@ class SolverCheck:
             fault = self._fault(settings, group)
             if fault:
                 text = f"FedNova misweights silos that take unequal numbers of steps, because {fault}"
-                self._progress.remarks += (Remark("local solver", text),)
+                self._report.add(Remark("local solver", text))
                 self.active = False
         self._first_rates.setdefault(group, settings.rate)
 

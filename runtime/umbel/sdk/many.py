@@ -78,7 +78,7 @@ class Cohort:
     strategy_parameters: Mapping[str, float] = field(default_factory=dict)
     _shares: NDArray[np.float64] = field(default_factory=lambda: np.ones(0), repr=False)
     _steps: list[NDArray[np.int64]] = field(default_factory=list, repr=False)
-    _terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
+    _gradient_terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
     paths: Sequence[Path | None] = ()
     _after_step: Callable[[int], object] | None = field(default=None, repr=False)
     data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)

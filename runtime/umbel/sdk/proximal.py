@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.many import Cohort
 from umbel.tensors.layout import Array, is_float
 
@@ -41,7 +41,7 @@ class Proximal:
 
     def __init__(self, parameters: Mapping[str, Array], ctx: Context | Cohort) -> None:
         self.mu = float(ctx.strategy_parameters.get("mu", 0.0))
-        terms = ctx._terms
+        terms = call_of(ctx).gradient_terms if isinstance(ctx, Context) else ctx._gradient_terms
         terms.used = True
         self._correction = terms.correction or {}
         self._corrected = terms.corrected

@@ -7,11 +7,11 @@ no other way out than the end of its batches, as declared or as its source shows
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from umbel.sdk.call_report import CallReport
 from umbel.sdk.errors import ReturnError
 from umbel.sdk.loaders import BatchWindow, length_of
 from umbel.sdk.loops import Loop, Site, current_site, loop_at
@@ -37,11 +37,6 @@ SAME_ROWS = Remark(
     "each round reads only the first batches, which may be the same ones; give the loader shuffle=True, or shuffle a "
     "stream again in each pass",
 )
-RUNNING_WORKERS = Remark(
-    "persistent workers",
-    "a loader has persistent_workers=True, so its workers are seeded when they start and not in each round. After a "
-    "restart they draw other random numbers, or repeat earlier ones; leave the option out if you need the same model",
-)
 
 
 class TimeUp(ReturnError):
@@ -52,37 +47,29 @@ class TimeUp(ReturnError):
 
 
 @dataclass(eq=False)
-class Progress:
-    """The steps of one task. The user's thread writes it, and the session's thread sets ``stop``. If several ranks have
-    to stop at the same step, ``ask`` is called instead of looking at ``stop``. The counts are final after `close`."""
+class StepCounter:
+    """The finished and the planned steps of one call. The counts are final after `close`."""
 
     done: int = 0
     planned: int = 0  # 0: unknown
     open_ended: bool = False  # a loader without a length was used, so the plan is unknown
     stopped: bool = False  # the training was told to stop
     reported: bool = False  # the user's code or its trainer has stated the plan
-    stop: threading.Event = field(default_factory=threading.Event)
-    ask: Callable[[], bool] | None = None
-    share: float = 1.0  # of the planned steps, after which ``ask`` says yes; a script's process cannot call that
+    is_time_up: Callable[[], bool] = bool  # asked before each step; the default always says no
+    share: float = 1.0  # of the planned steps, after which the time is up; a script's process cannot ask
     most_steps: int = 0  # the same as a number of steps, if not 0
-    resumed: bool = False  # the job's script has resumed from a checkpoint
-    closing: bool = False  # it has sent its weights after its loop
     stops_early: bool | None = None  # as the user has declared it: the training may end before its plan
     cut: bool = False  # steps were left out because of the deadline
     doubtful: bool = False  # the loop was seen to depart from the plan
     delegated: bool = False  # a framework's trainer counts and stops, so loaders do neither
     recounted: bool = False  # an adapter has counted the optimizer's steps
-    optimizers_idle: bool = False  # an adapter has watched the optimizers, and none has made a step
     interruptible: bool = False  # an adapter catches TimeUp and sends the work
     miscounted: bool = False  # the last epoch had fewer batches or examples than the user's code was told
     sites: set[Site] = field(default_factory=set)  # the loops that read the batches
-    remarks: tuple[Remark, ...] = ()  # for the silo's own people
-    columns: tuple[str, ...] = ()  # the names of the inputs that an adapter has seen the model get
+    report: CallReport = field(default_factory=CallReport)  # takes the notices about the counting
     before_epoch: int = 0  # the steps that were done when the current epoch began
     epochs_left: int = 1  # with the current one
     after_step: Callable[[], object] | None = None  # an algorithm looks at the weights
-    seeded: dict[int, Any] = field(default_factory=dict)  # the random transforms of this call's loaders, by id
-    with_workers: list[Any] = field(default_factory=list)  # this call's loaders whose workers outlive an epoch
     _reports: int = 0
     _reports_by_epoch: bool = False
     _empty_passes: int = 0
@@ -91,7 +78,7 @@ class Progress:
     _closed: bool = False
 
     def stop_here(self) -> bool:
-        now = self.stop.is_set() if self.ask is None else self.ask()
+        now = self.is_time_up()
         if now and not self.stopped:
             self.stopped = True
             self._asked_at = current_site()
@@ -121,21 +108,14 @@ class Progress:
         for loader in passes:
             self.plan(length_of(loader))
             if isinstance(loader, BatchWindow) and loader.repeats:
-                self.remarks += (SAME_ROWS,)
-
-    def note_workers(self, loader: Any) -> None:
-        """Gives a notice if the persistent workers of a DataLoader were started in an earlier call."""
-        if not any(loader is known for known in self.with_workers):
-            self.with_workers.append(loader)
-            if getattr(loader, "_iterator", None) is not None:
-                self.remarks += (RUNNING_WORKERS,)
+                self.report.add(SAME_ROWS)
 
     def begin_epoch(self, left: int) -> None:
         self.before_epoch = self.done
         self.epochs_left = left
         self.delegated = False
 
-    def report(self, done: int, planned: int | None) -> None:
+    def set_counts(self, done: int, planned: int | None) -> None:
         """Replaces the counted steps by numbers that the user's code reports. Numbers that begin again in a later epoch
         are those of one epoch."""
         if done < 0 or (planned is not None and planned < done):
@@ -227,7 +207,8 @@ class Progress:
             self.planned = self.planned and self.done
         elif self.done and not self._is_certain():
             self.planned = 0
-            self.remarks += () if self.delegated or self.stops_early else (NO_PLAN,)
+            if not (self.delegated or self.stops_early):
+                self.report.add(NO_PLAN)
 
     def recount(self, steps: int) -> None:
         """Settles the counts in an optimizer's ``steps``, of which a batch may give several or a part of one."""

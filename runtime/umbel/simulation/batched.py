@@ -121,7 +121,7 @@ class BatchedClients(OneByOne):
             _shares=np.array(work.shares or [1.0] * len(work.silos)),
             strategy=self.plan.job.spec.strategy.name,
             strategy_parameters=parameters,
-            _terms=terms or GradientTerms(),
+            _gradient_terms=terms or GradientTerms(),
             _after_step=after_step,
         )
 

@@ -115,7 +115,7 @@ def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
     one = OneByOne(app, plan, job)
     name = plan.name(0)
     try:
-        example_dp.check(one.client(name), job.noise, one.context(name, {}))
+        example_dp.check(one.client(name), job.noise, one.context(name))
     except Unsupported as error:
         raise ClientError(str(error)) from error
     except Exception:

@@ -10,7 +10,6 @@ same seeds, before it trains or evaluates.
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -22,15 +21,15 @@ from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch,
 from umbel.errors import described, place_of
 from umbel.frameworks.common.adapter import Adapter
 from umbel.sdk.api import Client, Done, Unsuitable, Unsupported
+from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import as_count
 from umbel.sdk.seeding import FEW, generator_states, seed_each, seed_globals, seeds_of
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.simulation.client_copies import copier, is_untouched
 from umbel.simulation.clients import SCRIPT_ENDED, Answers, ClientError, Clients, Results, allowed_steps, fault_of
 from umbel.simulation.settings import SimulationPlan
 
-NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
 BATCH_BYTES = 4 << 20  # size of a batch's models, so that they fit into the processor's cache
 RECORDED = 16  # a batch is so many times smaller if its paths are kept, which then take 128 MiB at most
 MOST = 64
@@ -123,7 +122,7 @@ class OneByOne(Clients, UserTaskWorker):
         app = self._app(silo)
         if new and self._counts_first:
             seed_globals(self.job.seed, 0, silo)
-            app.num_examples(self.context(silo, self._counting_fields()))
+            app.num_examples(self._make_counting_context(silo))
             self._counts_first = not is_untouched(app, self.app)
         return app
 
@@ -132,7 +131,7 @@ class OneByOne(Clients, UserTaskWorker):
 
     def _count(self, silo: str) -> int:
         try:
-            returned = self._app(silo).num_examples(self.context(silo, self._counting_fields()))
+            returned = self._app(silo).num_examples(self._make_counting_context(silo))
         except (Exception, SystemExit) as error:
             raise ClientError(f"{silo}: {fault_of('num_examples', error)}") from error
         number = as_count(returned)
@@ -140,8 +139,8 @@ class OneByOne(Clients, UserTaskWorker):
             raise ClientError(f"{silo}: `num_examples` returned {returned!r}; it must be an integer, 1 or more")
         return number
 
-    def _counting_fields(self) -> dict[str, Any]:
-        return {"rounds": 0, "strategy_parameters": self.job.parameters, "state": {}}
+    def _make_counting_context(self, silo: str) -> Context:
+        return self.context(silo, rounds=0, strategy_parameters=self.job.parameters, state={})
 
     def train_each(self, works: Iterable[TaskBatch]) -> Results:
         for work in works:
@@ -190,7 +189,7 @@ class OneByOne(Clients, UserTaskWorker):
 
     # ---- for the caller
 
-    def progress(self, share: float) -> Progress:
+    def make_counter(self, share: float) -> StepCounter:
         return _limited(share)
 
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
@@ -208,13 +207,13 @@ class OneByOne(Clients, UserTaskWorker):
             return FailedCall(fault_of(method, error))
         return FailedCall(fault_of(method, error), Failure.of(error, self.plan.job.spec.app.client))
 
-    def context(self, silo: str, fields: dict[str, Any]) -> Context:
+    def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
         own = {"silo": silo, "dataset": self.plan.dataset_for(silo), "rounds": self.rounds, **fields}
         if self.plan.silos:
             own["config"] = self.plan.config.of(silo)
         if self.plan.folder is not None:
             own["state_dir"] = _state_dir(self.plan.folder, silo)
-        return changed(self._common, own)
+        return changed(self._common, call, **own)
 
 
 def _state_dir(folder: Path, silo: str) -> Path | None:
@@ -227,22 +226,22 @@ def _state_dir(folder: Path, silo: str) -> Path | None:
     return path
 
 
-def _limited(share: float) -> Progress:
-    """Returns a progress that stops the client after this share of its steps."""
-    progress = Progress(stop=NEVER)
+def _limited(share: float) -> StepCounter:
+    """Returns a counter that stops the client after this share of its steps."""
+    counter = StepCounter()
     if share < 1.0:
-        progress.ask = _asks(progress, share)
-        progress.share = share
-    return progress
+        counter.is_time_up = _asks(counter, share)
+        counter.share = share
+    return counter
 
 
-def _asks(progress: Progress, share: float) -> Callable[[], bool]:
+def _asks(counter: StepCounter, share: float) -> Callable[[], bool]:
     """A script's own epochs are planned as they begin, and each gets its share. Any other loop that begins again, as
     some do when their batches end early, has no time left."""
 
     def is_time_up() -> bool:
-        if progress.cut and not progress.reads_all:
+        if counter.cut and not counter.reads_all:
             return True
-        return progress.planned > 0 and progress.done >= allowed_steps(progress.planned, share)
+        return counter.planned > 0 and counter.done >= allowed_steps(counter.planned, share)
 
     return is_time_up

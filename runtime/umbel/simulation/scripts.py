@@ -7,14 +7,14 @@ one more script trains on all data, and those of the silos only validate its mod
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import ScriptFailed, Unsupported
+from umbel.sdk.call import Call
 from umbel.sdk.context import Context
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.simulation.clients import ClientError
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import CENTRAL, FILE, SimulationPlan
@@ -37,24 +37,25 @@ class ScriptedSilos(OneByOne):
                 self._own[silo] = {**self._own.get(silo, {}), **{n: float(v) for n, v in answer.metrics.items()}}
         return found
 
-    def context(self, silo: str, fields: dict[str, Any]) -> Context:
+    def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
         if self.plan.baseline == "local":
-            fields = {**fields, "_published": self._own.get(silo, {})}
+            if call is not None:
+                call.published = self._own.get(silo, {})
         elif self.plan.baseline and silo != CENTRAL:
             fields = {**fields, "role": "Evaluate"}
-        return super().context(silo, fields)
+        return super().context(silo, call, **fields)
 
     def finish(self, newest_for: Callable[[str], TaskBatch], complain: Callable[[str], None]) -> None:
         for silo, app in self._copies.items():
             work = self._participant.personalize(newest_for(silo))
             try:
-                progress = Progress()
-                app.finished(*self.make_arguments(work, 0, progress))
+                counter = StepCounter()
+                app.finished(*self.make_arguments(work, 0, counter))
             except ScriptFailed as error:  # a quorum has finished, or the job would not be complete
                 complain(f"{silo}: {error}")
             except Unsupported as error:
                 raise ClientError(f"{silo}: {error}") from error
-            for remark in progress.remarks:
+            for remark in counter.report.remarks:
                 complain(f"{silo}: {remark.text}")
 
     def close(self) -> None:

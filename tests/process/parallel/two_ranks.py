@@ -21,9 +21,10 @@ from umbel.client.initial import make
 from umbel.frameworks.torch.empty_module import build_without_weights
 from umbel.frameworks.torch.parallel.building import distribute_module
 from umbel.frameworks.torch.parallel.group import RankGroup
+from umbel.sdk.context import call_of, changed
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 
 def federate(parallel, module=Network, train=train, evaluate=evaluate, examples=examples, **more):
@@ -38,13 +39,13 @@ def two_rounds(app, ctx, cut_at=None):
         model = make(app, 0, {}).arrays
         reported = {"examples": app.num_examples(replace(ctx))}
         for number in (1, 2):
-            progress = Progress()
-            progress.ask = lambda progress=progress: progress.done == cut_at
-            update = app.fit(model, replace(ctx, round=number, _progress=progress))
-            assert "_has_rebuilt_buckets" not in str(progress.remarks), "DDP keeps its own attributes"
+            counter = StepCounter()
+            counter.is_time_up = lambda counter=counter: counter.done == cut_at
+            update = app.fit(model, changed(ctx, replace(call_of(ctx), counter=counter), round=number))
+            assert "_has_rebuilt_buckets" not in str(counter.report.remarks), "DDP keeps its own attributes"
             model = {name: array.copy() for name, array in update.parameters.items()}
             measured = app.evaluate(model, replace(ctx, round=number))
-        reported |= {"done": progress.done, "planned": progress.planned, "held out": measured.num_examples}
+        reported |= {"done": counter.done, "planned": counter.planned, "held out": measured.num_examples}
         reported |= {"fit": update.metrics["loss"], "training loss": app.training_loss(model, replace(ctx))}
         return model, reported | {name: float(value) for name, value in measured.metrics.items()}
     finally:
@@ -100,7 +101,11 @@ def under_diloco_each_rank_goes_on_with_its_optimizer(ctx):
 def terms_deadlines_counts_and_metrics_are_those_of_one_rank(ctx):
     terms = {name: np.full_like(array, 0.3) for name, array in make(federate(None), 0, {}).arrays.items()}
     proximal = replace(ctx, strategy_parameters={"mu": 2.0})
-    settings = [(ctx, 2), (proximal, None), (replace(proximal, _terms=GradientTerms(terms, terms, 0.02)), None)]
+    settings = [
+        (ctx, 2),
+        (proximal, None),
+        (changed(proximal, replace(call_of(proximal), gradient_terms=GradientTerms(terms, terms, 0.02))), None),
+    ]
     for parallel, (given, cut_at) in itertools.product(("ddp", "fsdp"), settings):
         if found := two_rounds(federate(parallel), given, cut_at):
             model, reported = two_rounds(federate(parallel), replace(given, world_size=1), cut_at)
@@ -196,7 +201,11 @@ def what_would_be_wrong_is_refused(ctx):
         ("cannot store an optimizer", federate("fsdp", train=keeping), ctx),
         ("different 'loss' at each rank", federate("ddp", evaluate=lambda *_: {"loss": ctx.rank}), ctx),
         ("no held-out examples", federate("ddp", examples=lambda: (split, None)), ctx),
-        ("after each step", federate("fsdp"), replace(ctx, _terms=GradientTerms(after_step=bool))),
+        (
+            "after each step",
+            federate("fsdp"),
+            changed(ctx, replace(call_of(ctx), gradient_terms=GradientTerms(after_step=bool))),
+        ),
     ):
         with contextlib.nullcontext() if ctx.rank else pytest.raises(umbel.Unsupported, match=message):
             two_rounds(app, given)

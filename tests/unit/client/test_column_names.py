@@ -13,6 +13,7 @@ from unit.operator.agent.test_privacy import MASKED, PLAIN
 from umbel.client.aggregation import PlainAggregation
 from umbel.client.protection import Protection
 from umbel.privacy.terms import NoiseTerms, PrivacyFile
+from umbel.sdk.context import call_of
 from umbel.sdk.data_names import COLUMNS
 
 NOISE = NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3)
@@ -20,7 +21,7 @@ NOISE = NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3)
 
 class Naming(Adding):
     def fit(self, parameters, ctx):
-        ctx._progress.columns = ("pressure", "age")
+        call_of(ctx).report.columns = ("pressure", "age")
         return super().fit(parameters, ctx)
 
 

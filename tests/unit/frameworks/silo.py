@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
+from contexts import make_context
 
-from umbel import Context
 from umbel.client.initial import make
 from umbel.sdk.reported_metrics import valid_metrics
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 
 class Steps(NamedTuple):
@@ -40,24 +40,24 @@ class Silo:
 
     def context(self, **more):
         seed_globals(0, self.round, self.name)
-        return Context(silo=self.name, round=self.round, **self.settings, **more)
+        return make_context(silo=self.name, round=self.round, **self.settings, **more)
 
     def train(self, cut_at=None):
         """Trains one round, whose deadline comes after ``cut_at`` steps."""
         self.round += 1
-        self.progress = progress = Progress(ask=lambda: cut_at is not None and progress.done >= cut_at)
-        update = self.app.fit(self.model, self.context(_progress=progress))
-        progress.close()
+        self.counter = counter = StepCounter(is_time_up=lambda: cut_at is not None and counter.done >= cut_at)
+        update = self.app.fit(self.model, self.context(counter=counter))
+        counter.close()
         self.model = {name: np.array(array) for name, array in update.parameters.items()}
         self.metrics, _ = valid_metrics(update.metrics, {}, "fit")
-        return Steps(progress.done, progress.planned, progress.partial)
+        return Steps(counter.done, counter.planned, counter.partial)
 
     def evaluate(self):
         return valid_metrics(self.app.evaluate(self.model, self.context()).metrics, {}, "evaluate")[0]
 
     @property
     def notices(self):
-        return [remark.about for remark in self.progress.remarks]
+        return [remark.about for remark in self.counter.report.remarks]
 
     def assert_equals(self, state_dict):
         for name, array in self.model.items():

@@ -6,10 +6,11 @@ import os
 
 import numpy as np
 import pytest
+from contexts import end_time, make_context
 
 from umbel import Buffer, Context, Dataset, Unsupported
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
@@ -26,10 +27,10 @@ def examples(ctx):
     return TRAIN, TEST
 
 
-def context(progress=None, **more):
+def context(counter=None, **more):
     config = {"epochs": 3} | more.pop("config", {})
     more = {"round": 1, "silo": "a", "dataset": Dataset("d")} | more
-    return Context(config=config, _progress=progress or Progress(), **more)
+    return make_context(config=config, counter=counter or StepCounter(), **more)
 
 
 def torch_app(train_hook=lambda: None, lr=0.1):
@@ -162,19 +163,19 @@ def test_training_lowers_the_loss_and_keeps_names_shapes_and_types(make):
 
 @every
 def test_counts_examples_and_steps(make):
-    app, progress = make(), Progress()
+    app, counter = make(), StepCounter()
     assert app.num_examples(context()) == 50
     assert app.evaluate(initial(app), context()).num_examples == 10
-    app.fit(initial(app), context(progress))
-    assert (progress.done, progress.planned) == (15, 15)
+    app.fit(initial(app), context(counter))
+    assert (counter.done, counter.planned) == (15, 15)
 
 
 @every
 def test_ends_at_wrap_up(make):
-    progress = Progress()
-    app = make(train_hook=lambda: progress.stop.set() if progress.done == 6 else None)
-    app.fit(initial(app), context(progress))
-    assert (progress.done, progress.planned) == (7, 15)
+    counter = StepCounter()
+    app = make(train_hook=lambda: end_time(counter) if counter.done == 6 else None)
+    app.fit(initial(app), context(counter))
+    assert (counter.done, counter.planned) == (7, 15)
 
 
 @every
@@ -367,16 +368,16 @@ def test_keras_trains_by_fit_with_callbacks_on_a_data_set_of_its_own():
         return history["loss"][-1]
 
     rates = []
-    progress = Progress()
+    counter = StepCounter()
     app = umbel.keras.federate(network, train, lambda model, batches: {}, lambda ctx: (Data(), TEST))
     made = initial(app)
     assert app.num_examples(context()) == 50
-    first = app.fit(copies(made), context(progress, config={"epochs": 1}))
+    first = app.fit(copies(made), context(counter, config={"epochs": 1}))
     second = app.fit(copies(dict(first.parameters)), context(config={"epochs": 1}))
     assert second.metrics["loss"] < first.metrics["loss"]
     assert rates == [0.125, 0.125]
-    assert progress.done >= len(TRAIN)
-    assert not progress.partial
+    assert counter.done >= len(TRAIN)
+    assert not counter.partial
 
 
 def test_a_keras_fit_ends_at_wrap_up():
@@ -396,17 +397,17 @@ def test_a_keras_fit_ends_at_wrap_up():
         model.compile("sgd", "mse")
         return model
 
-    progress = Progress()
-    stop = keras.callbacks.LambdaCallback(on_train_batch_end=lambda batch, logs: progress.stop.set())
+    counter = StepCounter()
+    stop = keras.callbacks.LambdaCallback(on_train_batch_end=lambda batch, logs: end_time(counter))
     app = umbel.keras.federate(
         network,
         lambda model, batches: model.fit(batches, callbacks=[stop], verbose=0) and None,
         lambda model, batches: {},
         lambda ctx: (Data(), TEST),
     )
-    app.fit(initial(app), context(progress))
-    assert 0 < progress.done < 100
-    assert progress.partial
+    app.fit(initial(app), context(counter))
+    assert 0 < counter.done < 100
+    assert counter.partial
 
 
 def test_a_keras_model_without_weights_is_refused_with_a_remedy():

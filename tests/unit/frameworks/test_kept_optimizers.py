@@ -8,6 +8,7 @@ import pytest
 import torch
 
 import umbel
+from umbel.sdk.context import call_of
 
 from .silo import Silo
 
@@ -301,7 +302,7 @@ def test_workers_that_outlive_their_round_get_a_notice():
         for number in (1, 2):
             ctx = umbel.Context(round=number)
             assert [len(list(ctx.steps(loader))) for _ in range(2)] == [2, 2]
-            notices.append([remark.about for remark in ctx._progress.remarks])
+            notices.append([remark.about for remark in call_of(ctx).report.remarks])
     finally:
         loader._iterator._shutdown_workers()
     assert notices == [[], ["persistent workers"]]

@@ -121,7 +121,7 @@ def test_the_notice_has_the_line_to_write(script, rounds, line):
     silo = Silo(script().app(), state={})
     for _ in range(rounds):
         silo.train()
-    (notice,) = silo.progress.remarks
+    (notice,) = silo.counter.report.remarks
     assert line in notice.text
 
 
@@ -203,7 +203,7 @@ def test_fednova_checks_an_optimizer_that_train_creates(kind, notices):
 def test_fednova_names_the_optimizer_that_it_assumes_of_jax(momentum, line):
     silo = Silo(JaxMomentum().app(), strategy="FedNova", strategy_parameters={"momentum": momentum})
     silo.train()
-    assert line in dict(silo.progress.remarks)["unchecked solver"]
+    assert line in dict(silo.counter.report.remarks)["unchecked solver"]
 
 
 def test_a_state_that_evaluate_changes_stays_in_the_process_with_a_notice():

@@ -38,7 +38,7 @@ def silos(adapts_until=99, **settings):
 
 def fedavg(members, rounds, model=None):
     model = model or members[0].model
-    weights = [silo.settings.get("_weight", len(WARDS[int(silo.name)])) for silo in members]
+    weights = [silo.settings.get("weight", len(WARDS[int(silo.name)])) for silo in members]
     for _ in range(rounds):
         for silo in members:
             silo.model = model
@@ -54,7 +54,7 @@ def assert_standardizes(model, data, folder):
 
 
 @pytest.mark.parametrize("rounds", [1, 2, 3])
-@pytest.mark.parametrize("settings", [{}, {"adapts_until": 1}, {"_weight": 1}])
+@pytest.mark.parametrize("settings", [{}, {"adapts_until": 1}, {"weight": 1}])
 def test_the_loaded_model_standardizes_the_pooled_data(rounds, settings, tmp_path):
     assert_standardizes(fedavg(members := silos(**settings), rounds), POOLED, tmp_path)
     assert not members[0].notices
@@ -76,7 +76,7 @@ def test_a_model_without_the_buffer_trains_with_a_notice_and_loads(tmp_path):
 
 
 def test_the_statistics_of_a_private_layer_are_not_sent():
-    assert not fedavg(silos(_local_parameters=["*.mean", "*.variance"]), 2)["scale.mean_pooled"].any()
+    assert not fedavg(silos(local_parameters=["*.mean", "*.variance"]), 2)["scale.mean_pooled"].any()
 
 
 @pytest.mark.parametrize("missed", [1, 2])

@@ -12,6 +12,7 @@ import pytest
 from umbel import Context
 from umbel.frameworks.common.adapter import Adapter
 from umbel.sdk.api import Unsupported, Update
+from umbel.sdk.context import call_of
 
 
 class Recording(Adapter):
@@ -37,7 +38,7 @@ def client(train: Callable[..., Any], loader: Any, steps: int | None = 3, *, cou
 def fit(app: Recording, round_: int) -> int:
     """Returns the steps that were counted."""
     app.fit({}, ctx := Context(round=round_))
-    return ctx._progress.done
+    return call_of(ctx).counter.done
 
 
 @pytest.mark.parametrize("read", [list, lambda batches: [next(batches) for _ in range(3)]], ids=["loop", "next"])

@@ -8,9 +8,11 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
+from contexts import make_context
 
 import umbel
-from umbel.sdk.steps import Progress, TimeUp
+from umbel.sdk.context import call_of
+from umbel.sdk.steps import StepCounter, TimeUp
 from umbel.simulation.one_by_one import _limited
 
 from .silo import Silo, Steps, all_done
@@ -245,7 +247,7 @@ def test_steps_go_on_through_a_stream_or_say_that_they_cannot(stream, batches, n
         ctx = umbel.Context(round=round_)
         read += ctx.steps(stream(), steps=2)
     assert list(map(id, read)) == [id(BATCHES[n]) for n in batches]
-    assert [remark.about for remark in ctx._progress.remarks] == notices
+    assert [remark.about for remark in call_of(ctx).report.remarks] == notices
 
 
 def test_a_setting_named_steps_is_the_scripts_own():
@@ -298,8 +300,8 @@ def begins_again(batches, step):
 @pytest.mark.parametrize(("shape", "steps"), [(begins_again, 5), (plain, 5), (own_epochs, 15)])
 def test_a_simulated_straggler_gets_its_share_of_the_steps_once(shape, steps):
     silo = Silo(with_sklearn(shape))
-    silo.app.fit(silo.model, silo.context(_progress=(progress := _limited(0.5))))
-    assert progress.done == steps
+    silo.app.fit(silo.model, silo.context(counter=(counter := _limited(0.5))))
+    assert counter.done == steps
 
 
 def own_break(ctx):
@@ -341,10 +343,10 @@ def reports_each_epoch(ctx):
 
 
 def done_and_planned(loop, cut):
-    progress = Progress(ask=lambda: progress.done >= cut)
-    loop(umbel.Context(_progress=progress))
-    progress.close()
-    return progress.done, progress.planned
+    counter = StepCounter(is_time_up=lambda: counter.done >= cut)
+    loop(make_context(counter=counter))
+    counter.close()
+    return counter.done, counter.planned
 
 
 @pytest.mark.parametrize(

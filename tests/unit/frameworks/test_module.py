@@ -121,7 +121,7 @@ def test_a_strategy_that_assumes_plain_sgd_refuses_other_steps(kind, settings, f
         getattr(torch.optim, kind)(model.parameters(), **settings).step()
 
     with pytest.raises(umbel.Unsupported, match=f"uses .*{found}"):
-        Silo(federate(Counting, train), _terms=GradientTerms(plain_rate=0.1)).train()
+        Silo(federate(Counting, train), gradient_terms=GradientTerms(plain_rate=0.1)).train()
 
 
 def test_a_traced_module_trains():

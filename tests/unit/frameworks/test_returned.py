@@ -21,11 +21,13 @@ from umbel.client.initial import make
 from umbel.core.working_copy import WorkingCopy
 from umbel.frameworks.common import examples as counting
 from umbel.sdk.api import ReturnError
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.tensors.layout import Layout
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
+
+from contexts import make_context
 
 import umbel.torch
 
@@ -233,10 +235,10 @@ def test_all_examples_at_once_are_counted_and_are_one_step(name, held):
     first = {"table": "age", "arrays by name": "x"}.get(name, 0)
     app = umbel.torch.federate(line, lambda module, given: seen.append(given[first]), stepped, lambda: (held, held))
     assert app.num_examples(Context()) == 9
-    progress = Progress()
-    app.fit({"weight": np.ones((1, 1), np.float32)}, Context(round=1, _progress=progress))
+    counter = StepCounter()
+    app.fit({"weight": np.ones((1, 1), np.float32)}, make_context(round=1, counter=counter))
     assert len(seen[0]) == 9
-    assert (progress.done, progress.planned) == (1, 1)
+    assert (counter.done, counter.planned) == (1, 1)
 
 
 @pytest.mark.parametrize("held", ALONE.values(), ids=ALONE)
@@ -262,11 +264,11 @@ def test_examples_are_counted_however_they_are_held(held):
     seen = []
     app = umbel.torch.federate(line, lambda module, given: seen.append(list(given)), stepped, lambda: (held, None))
     assert app.num_examples(Context()) == 9
-    progress = Progress()
-    app.fit({"weight": np.ones((1, 1), np.float32)}, Context(round=1, _progress=progress))
+    counter = StepCounter()
+    app.fit({"weight": np.ones((1, 1), np.float32)}, make_context(round=1, counter=counter))
     assert len(seen[0]) == len(held)
     steps = 1 if held is not ITEMS and len(held) > 1 and held[0] is ARRAYS[0] else len(held)
-    assert (progress.done, progress.planned) == (steps, steps)
+    assert (counter.done, counter.planned) == (steps, steps)
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ def fednova(app, epochs=1, **parameters):
 
 
 def said(silo):
-    return " ".join(remark.text for remark in silo.progress.remarks)
+    return " ".join(remark.text for remark in silo.counter.report.remarks)
 
 
 def torch_app(kind=torch.optim.SGD, kept=False, decay=1.0, **options):
@@ -102,7 +102,7 @@ def test_fednova_checks_the_momentum_of_keras():
 
 @pytest.mark.parametrize("private", [(), ("scale.*",)])
 def test_a_normalization_that_cannot_be_pooled_gets_a_notice_unless_it_is_private(private):
-    (silo := Silo(keras_app(adapts=True), _local_parameters=private, _single_updates=True)).train()
+    (silo := Silo(keras_app(adapts=True), local_parameters=private, single_updates=True)).train()
     assert silo.notices == ([] if private else ["adapted"])
 
 

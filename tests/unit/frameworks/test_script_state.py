@@ -77,7 +77,7 @@ def test_a_number_that_may_depend_on_something_unsaved_stays_in_the_process_unti
         assert trained(silo) == expected
         assert silo.notices == ["attribute steps"]
     assert state == {}
-    assert 'keep=["steps"' in silo.progress.remarks[0].text
+    assert 'keep=["steps"' in silo.counter.report.remarks[0].text
     for expected in (1, 2):
         silo.app = federated(train, keep=["steps"])
         assert trained(silo) == expected
@@ -100,7 +100,7 @@ def test_variables_are_named_in_the_first_round_unless_they_are_declared(monkeyp
 
     silo = Silo(federated(train, keep=[kept, "steps"]), state={})
     silo.train()
-    assert "has changed STEP, calls, seen['rows'], which" in silo.progress.remarks[0].text
+    assert "has changed STEP, calls, seen['rows'], which" in silo.counter.report.remarks[0].text
     assert list(silo.app.declarations())[-1].endswith("declared by keep: kept, steps")
 
 

@@ -23,6 +23,7 @@ import umbel
 from umbel.core.columns import CONFLICT, Columns, first_state, model_metadata
 from umbel.job import resolve
 from umbel.rounds.saved_state import SavedState
+from umbel.sdk.context import call_of
 from umbel.sdk.data_names import DataMismatch
 from umbel.server.starting_state import starting_state
 from umbel.server.storage import earlier_job
@@ -98,7 +99,7 @@ def noted(model, train, table=TABLE):
     )
     initial = app.initial(umbel.Context()).items()
     app.fit({name: np.array(v.array if isinstance(v, umbel.Buffer) else v) for name, v in initial}, ctx)
-    return ctx._progress.columns
+    return call_of(ctx).report.columns
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from typing import NamedTuple
 import numpy as np
 import pytest
 import yaml
+from contexts import make_context
 from safetensors.numpy import load_file, save_file
 from scipy.special import softmax
 from sklearn.base import clone
@@ -23,6 +24,7 @@ import umbel.sklearn
 from umbel import Buffer, Context
 from umbel.errors import UmbelError
 from umbel.sdk.api import ReturnError, Unsupported
+from umbel.sdk.context import call_of
 
 pytestmark = pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
 
@@ -64,9 +66,9 @@ def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options
         present = [index for index in range(len(apps)) if index not in absent(number)]
         updates = []
         for index in present:
-            ctx = Context(round=number, rounds=rounds, state=states[index], _local_parameters=private)
+            ctx = make_context(round=number, rounds=rounds, state=states[index], local_parameters=private)
             updates.append(apps[index].fit({name: array.copy() for name, array in arrays.items()}, ctx).parameters)
-            notices |= {remark.text for remark in ctx._progress.remarks}
+            notices |= {remark.text for remark in call_of(ctx).report.remarks}
         sizes = [len(silos[index][1]) for index in present]
         arrays = {name: np.asarray(np.average([it[name] for it in updates], 0, sizes)) for name in arrays}
     return Result(arrays, notices)

@@ -15,6 +15,7 @@ import pytest
 import umbel
 from umbel.frameworks.common.adapter import Adapter
 from umbel.frameworks.common.examples import size_of
+from umbel.sdk.context import call_of
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -65,8 +66,8 @@ def tf(monkeypatch):
 
 def notices(train, held_out=None, num_examples=None):
     Idle(max, max, lambda: (train, held_out)).declare(num_examples, None).fit({}, ctx := umbel.Context())
-    assert all("num_examples=" in remark.text for remark in ctx._progress.remarks)
-    return [remark.about for remark in ctx._progress.remarks]
+    assert all("num_examples=" in remark.text for remark in call_of(ctx).report.remarks)
+    return [remark.about for remark in call_of(ctx).report.remarks]
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from multiprocessing.reduction import ForkingPickler
 import numpy as np
 import pytest
 import torch
+from contexts import make_context
 from torch.nn.utils import prune
 
 import umbel.torch
@@ -16,7 +17,7 @@ from umbel import Buffer, Context
 from umbel.client.initial import make
 from umbel.sdk.api import Frozen
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -40,14 +41,12 @@ def slide(module, batches, rate=0.1):
         optimizer.step()
 
 
-def context(progress=None, epochs=1, **more):
-    return Context(config={"epochs": epochs}, _progress=progress or Progress(), round=more.pop("round", 1), **more)
+def context(counter=None, epochs=1, **more):
+    return make_context(config={"epochs": epochs}, counter=counter or StepCounter(), round=more.pop("round", 1), **more)
 
 
-def fit(app, progress=None, start=0.0, **more):
-    return (
-        app.fit({"weight": np.full((1, 1), start, np.float32)}, context(progress, **more)).parameters["weight"].item()
-    )
+def fit(app, counter=None, start=0.0, **more):
+    return app.fit({"weight": np.full((1, 1), start, np.float32)}, context(counter, **more)).parameters["weight"].item()
 
 
 def federate(train, evaluate=lambda module, batches: {}, source=line):
@@ -188,11 +187,11 @@ def test_an_optimiser_that_the_script_keeps_goes_on_working():
 
 
 def test_work_done_with_another_loader_counts_by_the_steps_of_the_optimiser():
-    progress = Progress()
-    assert fit(federate(lambda module, batches: slide(module, range(7))), progress, epochs=2) == pytest.approx(-1.4)
-    assert (progress.done, progress.planned) == (14, 0)
-    assert not progress.partial
-    assert not progress.nothing_done
+    counter = StepCounter()
+    assert fit(federate(lambda module, batches: slide(module, range(7))), counter, epochs=2) == pytest.approx(-1.4)
+    assert (counter.done, counter.planned) == (14, 0)
+    assert not counter.partial
+    assert not counter.nothing_done
 
 
 def test_a_stream_has_no_length_and_is_counted_by_reading_it():
@@ -200,17 +199,17 @@ def test_a_stream_has_no_length_and_is_counted_by_reading_it():
         def __iter__(self):
             return iter(torch.ones(10, 3))
 
-    loader, progress = torch.utils.data.DataLoader(Stream(), batch_size=4), Progress()
+    loader, counter = torch.utils.data.DataLoader(Stream(), batch_size=4), StepCounter()
     app = umbel.torch.federate(line, slide, lambda module, batches: {}, lambda ctx: (loader, loader))
     assert app.num_examples(context()) == 10
-    fit(app, progress)
-    assert (progress.done, progress.planned) == (3, 0)
+    fit(app, counter)
+    assert (counter.done, counter.planned) == (3, 0)
 
 
 def test_an_epoch_that_the_script_ends_early_reduces_the_plan():
-    progress = Progress()
-    fit(federate(lambda module, batches: slide(module, zip(batches, range(2), strict=False))), progress, epochs=2)
-    assert not progress.partial
+    counter = StepCounter()
+    fit(federate(lambda module, batches: slide(module, zip(batches, range(2), strict=False))), counter, epochs=2)
+    assert not counter.partial
 
 
 def three(module, batches, ctx):

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from contexts import make_context
 from safetensors.numpy import save_file
 from torch.utils.data import DataLoader, random_split
 
@@ -174,7 +175,7 @@ def test_a_trainer_is_refused_under_dp_sgd(stack):
     inside = umbel.torch.federate(stack.module, train, unused, lambda: Lightning.loaders)
     for app in (stack.adapter(stack.module), inside):
         with pytest.raises(umbel.Unsupported, match="a Trainer owns the batches"):
-            app.check_dp_sgd(umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance.of(1, 1e-5)])))
+            app.check_dp_sgd(make_context(dp_sgd=DpSgd(1.0, [Allowance.of(1, 1e-5)])))
 
 
 def test_the_plan_spans_all_calls_of_train(stack):
@@ -195,7 +196,7 @@ def test_a_declaration_takes_the_place_of_the_callbacks_code(stack, stops_early,
 
 def test_the_terms_of_the_strategy_reach_the_gradients(stack):
     terms = GradientTerms(correction={"w": np.full(1, 0.5, np.float32)})
-    silo = Silo(stack.adapter(stack.module), strategy_parameters={"mu": 2.0}, _terms=terms)
+    silo = Silo(stack.adapter(stack.module), strategy_parameters={"mu": 2.0}, gradient_terms=terms)
     silo.train()
     assert silo.model["w"].item() == by_hand(4, 4, mu=2.0, correction=0.5)
 

@@ -47,7 +47,7 @@ def test_the_numbers_and_variables_around_a_keras_model():
 
     silo = Silo(umbel.keras.federate(model, train, unused, lambda: ((np.eye(2),) * 2, None)), state={})
     silo.train()
-    assert any("has changed model.gamma, beta, calls, which" in remark.text for remark in silo.progress.remarks)
+    assert any("has changed model.gamma, beta, calls, which" in remark.text for remark in silo.counter.report.remarks)
 
 
 def test_the_settings_of_a_keras_layer():
@@ -60,7 +60,9 @@ def test_the_settings_of_a_keras_layer():
     model = keras.Sequential([keras.Input((2,)), keras.layers.BatchNormalization(beta_regularizer="l2", name="norm")])
     silo = Silo(umbel.keras.federate(model, train, unused, lambda: ((np.eye(2),) * 2, None)), state={})
     silo.train()
-    assert any("changed norm.momentum, norm.beta_regularizer.l2," in remark.text for remark in silo.progress.remarks)
+    assert any(
+        "changed norm.momentum, norm.beta_regularizer.l2," in remark.text for remark in silo.counter.report.remarks
+    )
 
 
 def test_a_subclass_of_trainer_evaluates_at_the_step_of_the_plain_script(tmp_path, monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 import torch
+from contexts import make_context
 from torch import nn
 from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, TensorDataset
@@ -13,7 +14,7 @@ from umbel.client.initial import make
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 NO_NOISE = Allowance(2, 1e16)  # a noise multiplier of about 1e-8
 _drawn = torch.Generator().manual_seed(0)
@@ -59,9 +60,9 @@ class Silo:
     def context(self, limits=(NO_NOISE,), clip=1.0, secret=False, round_=1, cut_at=None, **demands):
         demands.setdefault("persons", self.app._persons is not None)
         self.terms = DpSgd(clip, limits, secret, **demands)
-        self.progress = progress = Progress(ask=lambda: cut_at is not None and progress.done >= cut_at)
+        self.counter = counter = StepCounter(is_time_up=lambda: cut_at is not None and counter.done >= cut_at)
         seed_globals(0, round_, "a")
-        return umbel.Context(silo="a", round=round_, _dp_sgd=self.terms, _progress=progress, **self.settings)
+        return make_context(silo="a", round=round_, dp_sgd=self.terms, counter=counter, **self.settings)
 
     def check(self, **how):
         return self.app.check_dp_sgd(self.context(round_=0, **how))

@@ -112,7 +112,7 @@ def test_a_privacy_file_has_the_field_that_stops_an_older_client_only_where_need
     (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms, declared_loss=demanded).text)
     assert ("declared_loss" in json.loads(file.read_text())) == named
     if unit != "Member":
-        told = example_dp.dp_sgd(Protection(file, "s0", tmp_path).noise, RANGES)
+        told = example_dp.make_dp_sgd_settings(Protection(file, "s0", tmp_path).noise, RANGES)
         assert told.declared_loss == named
         assert told.persons == (unit == "Person")
         assert told.metrics == RANGES
@@ -146,7 +146,7 @@ class Counting(umbel.Client):
         return ""
 
     def fit(self, parameters, ctx):
-        ctx._dp_sgd.noise_multiplier = 1.0
+        umbel.sdk.context.call_of(ctx).dp_sgd.noise_multiplier = 1.0
         return umbel.Update({"w": parameters["w"] + 1})
 
     def evaluate(self, parameters, ctx):

@@ -92,7 +92,7 @@ def test_each_person_is_in_each_batch_by_chance_with_all_rows(monkeypatch):
     monkeypatch.setattr(clipping, "MAX_UNITS", 2)
     silo = counting(torch.eye(40), 2, lambda dataset: np.arange(40) % 20)
     counts = 2 * np.concatenate([silo.fit(round_=number)["weight"] for number in range(1, 21)])
-    assert silo.progress.done == 10
+    assert silo.counter.done == 10
     np.testing.assert_allclose(counts[:, :20], counts[:, 20:], atol=1e-4)
     assert (counts.mean(), counts.var()) == pytest.approx((1, 0.9), abs=0.2)
 
@@ -123,8 +123,8 @@ def test_a_cut_round_is_partial_and_has_the_noise_of_the_whole():
     silo.fit(limits=limits)
     whole = silo.terms.noise_multiplier
     silo.fit(limits=limits, cut_at=2)
-    assert silo.progress.done == 2
-    assert silo.progress.planned == 7
+    assert silo.counter.done == 2
+    assert silo.counter.planned == 7
     assert silo.terms.noise_multiplier == whole
 
 

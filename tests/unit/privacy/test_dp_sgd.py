@@ -264,7 +264,7 @@ def test_the_trial_counts_no_steps_in_a_context_that_the_script_keeps():
 
     silo = Silo(train)
     silo.fit()
-    assert (len(kept), silo.progress.done) == (7, 3)
+    assert (len(kept), silo.counter.done) == (7, 3)
 
 
 def test_half_precision_by_autocast():
@@ -306,8 +306,8 @@ def test_a_cut_round_has_the_noise_of_the_whole():
     silo.fit(limits=limits)
     whole = silo.terms.noise_multiplier
     silo.fit(limits=limits, cut_at=2)
-    assert silo.progress.done == 2
-    assert silo.progress.partial is True
+    assert silo.counter.done == 2
+    assert silo.counter.partial is True
     assert silo.terms.noise_multiplier == whole
 
 
@@ -326,7 +326,7 @@ def test_the_noise_is_the_least_that_keeps_every_limit(length, steps, epsilon):
     assert silo.terms.noise_multiplier is None
     silo.fit(limits=limits)
     found = silo.terms.noise_multiplier
-    assert silo.progress.done == steps
+    assert silo.counter.done == steps
     assert re.search(rf"rate 0.333 .* {steps} steps a round, noise multiplier {re.escape(f'{found:.3g}')}", line)
     if own.order > training.HIGHEST_ORDER:
         assert found == pytest.approx(own.noise_multiplier * math.sqrt(steps)), "as without sampling"

@@ -59,7 +59,7 @@ def test_a_loss_that_means_something_else_for_one_example_gets_a_notice(given, e
     silo = declared(**given)
     assert silo.check().split("; warning: ")[1:] == [it.text for it in expected[:1]]
     silo.fit()
-    assert list(silo.progress.remarks) == expected
+    assert list(silo.counter.report.remarks) == expected
 
 
 def test_the_comparison_does_not_change_the_update(monkeypatch):
@@ -80,14 +80,14 @@ def test_gradients_that_are_not_finite_are_counted_in_every_round(caplog):
     with caplog.at_level(logging.INFO, "umbel.client"):
         silo.fit(round_=3)
     assert "round 3: 2 of 4 gradients were not finite" in caplog.text
-    assert [it.about for it in silo.progress.remarks] == ["gradients not finite"]
+    assert [it.about for it in silo.counter.report.remarks] == ["gradients not finite"]
 
 
 def test_an_own_loop_counts_them_too():
     x, y = DATA.tensors
     silo = Silo(loader=DataLoader(TensorDataset(x.index_fill(0, torch.tensor([5]), math.nan), y), 48))
     silo.fit()
-    assert [it.text[:17] for it in silo.progress.remarks] == ["1 of 48 gradients"]
+    assert [it.text[:17] for it in silo.counter.report.remarks] == ["1 of 48 gradients"]
 
 
 def test_without_differential_privacy_they_spoil_the_update_as_in_a_plain_loop():

@@ -10,6 +10,7 @@ import numpy as np
 import pandas as pd
 import pytest
 import yaml
+from contexts import make_context
 from scipy import sparse
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import log_loss
@@ -71,7 +72,7 @@ class Score(NamedTuple):
 
 def measured(app: umbel.Client) -> Score:
     """Evaluates the initial model, which predicts 0 for every row."""
-    context = umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance(2, 1)], metrics={"accuracy": (0, 1)}))
+    context = make_context(dp_sgd=DpSgd(1.0, [Allowance(2, 1)], metrics={"accuracy": (0, 1)}))
     found = app.evaluate(app.initial(context), context)
     return Score(found.num_examples, found.metrics["accuracy"])
 

@@ -98,7 +98,7 @@ class Claiming(umbel.Client):
         return 0.25
 
     def fit(self, parameters, ctx):
-        ctx._dp_sgd.noise_multiplier = 1.0 if self.ensures else None
+        umbel.sdk.context.call_of(ctx).dp_sgd.noise_multiplier = 1.0 if self.ensures else None
         return umbel.Update({"w": parameters["w"] + 1}, {"loss": 0.25})
 
 

@@ -48,7 +48,7 @@ def test_the_central_test_set_measures_the_global_model(tmp_path: Path, strategy
 
 def test_the_central_test_set_gets_no_noise_under_dp_sgd(tmp_path: Path) -> None:
     """The client only claims to train by DP-SGD."""
-    fit = "setattr(ctx._dp_sgd, 'noise_multiplier', 1.0) or umbel.Update(dict(w=w + 1))"
+    fit = "setattr(umbel.sdk.context.call_of(ctx).dp_sgd, 'noise_multiplier', 1.0) or umbel.Update(dict(w=w + 1))"
     client(tmp_path, fit=fit, metrics="loss=w, accuracy=w / 4")
     with (tmp_path / "steady.py").open("a") as file:
         file.write("Steady.check_dp_sgd = lambda self, ctx: ''")

@@ -27,7 +27,6 @@ from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.common import failure
 from umbel.common.script_command import DATA, ScriptCommand
 from umbel.core.caller import NARROWED
-from umbel.core.task_batch import JoinedJob
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.script.checkpoint import new_folder, writing
@@ -44,9 +43,10 @@ from umbel.script.messages import (
 )
 from umbel.script.weights import digest_of
 from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Unsuitable, Unsupported, Update
-from umbel.sdk.context import Context, changed
+from umbel.sdk.call import ScriptJob
+from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 from umbel.tensors.layout import matches
 
 
@@ -120,7 +120,7 @@ class ScriptClient(Client):
         try:
             with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
                 arrays = Tensors()
-                process.ask(ScriptTask("initial"), {}, arrays.__setitem__, Progress())
+                process.ask(ScriptTask("initial"), {}, arrays.__setitem__, StepCounter())
         except Unsupported as error:
             raise Unsuitable(f"spec.app.script: {error}") from None
         model = process.started.model
@@ -154,33 +154,34 @@ class ScriptClient(Client):
     def num_examples(self, ctx: Context) -> int:
         """A silo counts before it joins, so another model is found before round 1."""
         started = self._started or self._ensure_process(ctx).started
-        if ctx._job is not None:
-            _check_model(started, ctx._job)
+        job = call_of(ctx).job
+        if job is not None:
+            _check_model(started, job)
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        terms = ctx._terms
-        progress = ctx._progress
+        terms = call_of(ctx).gradient_terms
+        counter = call_of(ctx).counter
         task = ScriptTask(
-            "train", share=progress.share, most_steps=progress.most_steps, watched=_needs_optimizer_hooks(ctx)
+            "train", share=counter.share, most_steps=counter.most_steps, watched=_needs_optimizer_hooks(ctx)
         )
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
         task = replace(task, needs_steps=strategies.has(ctx.strategy, Trait.STEP_COUNTS))
         if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
             task = ScriptTask("finish")
-            ctx = changed(ctx, {"round": ctx.round - 1})
+            ctx = changed(ctx, round=ctx.round - 1)
         trained = self._ask(replace(task, plain_rate=terms.plain_rate), parameters, ctx)
         if not isinstance(trained, Trained):
             raise Done("the script has ended")
         terms.used = True
         terms.corrected = set(trained.corrected)
         if trained.done or trained.paused:
-            progress.report(trained.done, trained.planned or None)
-        progress.stopped = trained.paused
-        progress.resumed = self._resumed
-        progress.closing = trained.closing
+            counter.set_counts(trained.done, trained.planned or None)
+        counter.stopped = trained.paused
+        counter.report.resumed = self._resumed
+        counter.report.closing = trained.closing
         if trained.narrowed:
-            progress.remarks += (Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"),)
+            counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))
         self.checkpoint = trained.checkpoint.folder
         self.lost_rounds = checkpoints.count_lost_rounds(ctx.state, ctx.round - 1)
         ctx.state[checkpoints.PACKED] = checkpoints.NOT_PACKED
@@ -208,7 +209,7 @@ class ScriptClient(Client):
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         evaluated = self._ask(ScriptTask("evaluate"), parameters, ctx)
-        self._pending_remarks += ctx._progress.remarks
+        self._pending_remarks += call_of(ctx).report.remarks
         if not isinstance(evaluated, Validated):
             raise Done("the script does not validate this model")
         return Evaluation(*evaluated)
@@ -225,7 +226,7 @@ class ScriptClient(Client):
             except _TrialRestart as restart:
                 self._process = None
                 self._version = -1
-                self._pending_remarks = ctx._progress.remarks
+                self._pending_remarks = call_of(ctx).report.remarks
                 return self._resume_and_ask(task, parameters, ctx, Checkpoint(restart.folder, at_top=True))
         except BaseException:
             self.close()
@@ -258,25 +259,25 @@ class ScriptClient(Client):
         if saved or task.kind != "evaluate":
             is_at_top = bool(saved and saved.at_top and not process.started.has_trainer)
             self._waits_before_loop = is_at_top and task.kind == "evaluate"
-        ctx._progress.remarks = self._pending_remarks
+        call_of(ctx).report.remarks = self._pending_remarks
         self._pending_remarks = ()
         if self._version < 0:
             _check_layout(process.started, {name: array.shape for name, array in parameters.items()})
-            _check_frozen(process.started, dict(ctx._job.model.frozen))
+            _check_frozen(process.started, dict(_get_job(ctx).model.frozen))
         self._use_own_private(process, parameters, ctx)
         self._version = version
         self._resumed = self._resumed or resumes
         task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
         task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
-        task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
+        task = replace(task, metrics=list(_get_job(ctx).ranges), published=dict(call_of(ctx).published))
         if task.kind == "train":
             self._last_training = (task.round, task.digest)
         # A real silo's script reads the model from shared memory. Only the other tensors go through the pipe.
         shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
         others = {name: array for name, array in parameters.items() if name not in shared}
-        tensors = {MODEL: others, CORRECTION: ctx._terms.correction or {}}
+        tensors = {MODEL: others, CORRECTION: call_of(ctx).gradient_terms.correction or {}}
         return process.ask(
-            task, tensors, partial(_copy_tensor, parameters), ctx._progress, partial(self._note_top, ctx)
+            task, tensors, partial(_copy_tensor, parameters), call_of(ctx).counter, partial(self._note_top, ctx)
         )
 
     def _has_other_model(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> bool:
@@ -329,8 +330,10 @@ class ScriptClient(Client):
         """Replaces the private tensors of `initial`, which are the sample's, with those of this silo's script."""
         if checkpoints.has_checkpoint(ctx.state):
             self._first_private = {}
-        elif self._version < 0 and (names := [name for name in parameters if matches(name, ctx._local_parameters)]):
-            process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, Progress())
+        elif self._version < 0 and (
+            names := [name for name in parameters if matches(name, call_of(ctx).local_parameters)]
+        ):
+            process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, StepCounter())
         self._use_first_private(parameters)
 
     def _use_first_private(self, parameters: dict[str, Any]) -> None:
@@ -378,6 +381,12 @@ class ScriptClient(Client):
         return ScriptProcess(start, folder)
 
 
+def _get_job(ctx: Context) -> ScriptJob:
+    job = call_of(ctx).job
+    assert job is not None, "a silo gets tasks only after it has joined"
+    return job
+
+
 def _is_intact(folder: Path) -> bool:
     try:
         checkpoints.verify(folder)
@@ -399,17 +408,19 @@ def _copy_tensor(parameters: Mapping[str, Any], name: str, array: Any) -> None:
 def _needs_optimizer_hooks(ctx: Context) -> bool:
     """Whether the strategy changes the gradients, or needs the number of the optimizer's steps."""
     return (
-        bool(ctx.strategy_parameters.get("mu")) or ctx._terms.needed or strategies.has(ctx.strategy, Trait.STEP_COUNTS)
+        bool(ctx.strategy_parameters.get("mu"))
+        or call_of(ctx).gradient_terms.needed
+        or strategies.has(ctx.strategy, Trait.STEP_COUNTS)
     )
 
 
 def _is_plain_mean(ctx: Context) -> bool:
     """Whether the next model is the weighted mean of the silos' weights."""
     whole_step = ctx.strategy_parameters.get("serverLearningRate", 1) == 1
-    return strategies.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not ctx._job.keeps_residuals
+    return strategies.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not _get_job(ctx).keeps_residuals
 
 
-def _check_model(started: LoopReached, job: JoinedJob) -> None:
+def _check_model(started: LoopReached, job: ScriptJob) -> None:
     """Raises OtherModel."""
     private = {name: shape for name, shape in started.model.shapes.items() if matches(name, job.local_parameters)}
     _check_layout(started, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})

@@ -36,7 +36,7 @@ from umbel.script.messages import (
 )
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import Progress
+from umbel.sdk.steps import StepCounter
 
 POLL_SECONDS = 0.02  # between two looks at whether the round is about to close
 END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end
@@ -81,18 +81,18 @@ class ScriptProcess:
         resources.callback(self._process.wait)
         resources.callback(self._process.kill)
         request = start._replace(process=replace(start.process, workdir=directory))
-        starting = Progress()
+        starting = StepCounter()
         started = self._serve(request, {}, lambda *_: None, starting, lambda folder: None)
         assert isinstance(started, LoopReached)
         self.started = started
-        self.remarks = starting.remarks  # those from before its loop
+        self.remarks = starting.report.remarks  # those from before its loop
 
     def ask(
         self,
         task: ScriptTask,
         tensors: Mapping[str, Mapping[str, Any]],
         take: Callable[[str, Any], None],
-        progress: Progress,
+        counter: StepCounter,
         at_top: Callable[[Path], None] = lambda folder: None,
     ) -> Answer:
         """Returns the script's answer. It may fetch ``tensors``, and those that it sends are passed to ``take``.
@@ -100,7 +100,7 @@ class ScriptProcess:
         if self.ended:
             return Nothing(ended=True)
         self.wait_until_saved()
-        answer = self._serve(task, tensors, take, progress, at_top)
+        answer = self._serve(task, tensors, take, counter, at_top)
         if not _is_valid_answer(answer, task):
             self.close()
             fault = f"{self._name} has answered the task {task.kind!r} with {type(answer).__name__}"
@@ -117,26 +117,26 @@ class ScriptProcess:
         """Returns when the script has written the checkpoint of its last answer."""
         with self._closed_on_failure():
             while self._is_saving:
-                self._is_saving = self._receive(Progress()) != SAVED
+                self._is_saving = self._receive(StepCounter()) != SAVED
 
     def _serve(
         self,
         request: object,
         tensors: Mapping[str, Mapping[str, Any]],
         take: Callable[[str, Any], None],
-        progress: Progress,
+        counter: StepCounter,
         at_top: Callable[[Path], None],
     ) -> Answer:
         """Sends a request, and handles the script's messages until one of them is the answer."""
         with self._closed_on_failure():
             self._connection.send(request)
-            while not isinstance(message := self._receive(progress), Answer):
+            while not isinstance(message := self._receive(counter), Answer):
                 if isinstance(message, NamedArray):
                     take(*message)
                 elif isinstance(message, TopReached):
                     at_top(message.folder)
                 elif isinstance(message, Remark):
-                    progress.remarks += (message,)
+                    counter.report.add(message)
                 else:  # the script asks for a group of tensors by its name; None ends the group
                     for name, array in tensors[message].items():
                         self._connection.send(NamedArray(name, array))
@@ -159,11 +159,11 @@ class ScriptProcess:
                 raise BdbQuit from None
             raise
 
-    def _receive(self, progress: Progress) -> Any:
+    def _receive(self, counter: StepCounter) -> Any:
         while not self._connection.poll(POLL_SECONDS):
             if self._process.poll() is not None and not self._connection.poll():  # its workers keep the pipe open
                 raise EOFError
-            if not progress.stopped and progress.stop_here():
+            if not counter.stopped and counter.stop_here():
                 self._connection.send(STOP)
         message = self._connection.recv()
         if not isinstance(message, EndedBadly):

@@ -18,7 +18,7 @@ from umbel.frameworks.common.returned import metrics_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches, epochs_of
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of, overwrite, seed_loader
 from umbel.sdk.loaders import is_iterator, length_of, passes_of
 from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
 from umbel.sdk.reported_metrics import Remark, with_declared_names
@@ -63,20 +63,20 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
     Such a function may ask for more batches for ever (TimeUp), call `next`, or divide by their number. ``in_place``
     tells whether it has trained the model that it got, since an interrupted call returns no other.
     """
-    progress = ctx._progress
-    progress.interruptible = True
+    counter = call_of(ctx).counter
+    counter.interruptible = True
     try:
         yield
     except (TimeUp, StopIteration, ZeroDivisionError):
-        if not (progress.cut and progress.done and in_place()):
+        if not (counter.cut and counter.done and in_place()):
             raise
-        progress.doubtful = True  # so the update is not scaled up to the planned steps
+        counter.doubtful = True  # so the update is not scaled up to the planned steps
 
 
 def refuse_proximal(ctx: Context) -> None:
     """Raises Unsupported if the strategy needs the proximal term or another one, because this adapter cannot add it to
     an optimizer's steps."""
-    if ctx._terms.needed:
+    if call_of(ctx).gradient_terms.needed:
         raise Unsupported(
             f"this adapter cannot add to the gradients what {ctx.strategy} needs; write an umbel.Client with "
             "umbel.Proximal, or `strategy: {name: FedAvg}`"
@@ -176,31 +176,31 @@ class Adapter(Client):
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)
-        ctx._progress.stops_early = self._stops_early
+        call_of(ctx).counter.stops_early = self._stops_early
         with add_remedies(), adapter_state(ctx) as self._state:
             update = self._fit(parameters, ctx)
         self._state = {}
-        ctx._progress.close()
-        ctx._progress.remarks += tuple(self._examples.remarks())
+        call_of(ctx).counter.close()
+        call_of(ctx).report.add(*self._examples.remarks())
         # FedNova divides by the number of local steps, which a single call such as `model.fit(x, y)` hides.
         if is_normalized(ctx) and self._counts_only_calls(ctx):
-            ctx._progress.remarks += (UNSEEN_STEPS,)
-        if ctx._progress.miscounted and update.metrics:
-            ctx._progress.remarks += (MISCOUNTED,)
+            call_of(ctx).report.add(UNSEEN_STEPS)
+        if call_of(ctx).counter.miscounted and update.metrics:
+            call_of(ctx).report.add(MISCOUNTED)
             return replace(update, metrics={})
         return update
 
     def _counts_only_calls(self, ctx: Context) -> bool:
         """Whether a finished training has no more known steps than calls of `train`."""
-        progress = ctx._progress
-        if progress.recounted or progress.reported or progress.cut:
+        counter = call_of(ctx).counter
+        if counter.recounted or counter.reported or counter.cut:
             return False
         epochs, _ = self._round_length(ctx)
-        return progress.done <= epochs
+        return counter.done <= epochs
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         ctx = self._same_context(ctx)
-        test = ctx._seeded(self._examples.test(ctx))
+        test = seed_loader(ctx, self._examples.test(ctx))
         count = self._held_out_count(test)
         if not count:
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
@@ -210,9 +210,10 @@ class Adapter(Client):
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         """Under differential privacy, one example must have a bounded effect on the metrics."""
-        if ctx._dp_sgd is None:
+        dp_sgd = call_of(ctx).dp_sgd
+        if dp_sgd is None:
             return self._measure(parameters, batches, ctx)
-        return evaluate_per_example(partial(self._measure, parameters, ctx=ctx), batches, ctx._dp_sgd.metrics)
+        return evaluate_per_example(partial(self._measure, parameters, ctx=ctx), batches, dp_sgd.metrics)
 
     def _held_out_count(self, batches: Loader) -> int:
         return self._examples.count(batches)
@@ -222,7 +223,7 @@ class Adapter(Client):
         batches = self._examples.train(ctx)
         if is_iterator(batches):
             raise Unsupported("the strategy asks for the training loss, which endless batches do not have; use a list")
-        metrics = metrics_by_name(self._measure(parameters, ctx._seeded(batches), ctx))
+        metrics = metrics_by_name(self._measure(parameters, seed_loader(ctx, batches), ctx))
         metrics = with_declared_names(metrics, ["loss"], "evaluate")
         if "loss" not in metrics:
             raise Unsupported("the strategy asks for the training loss: let `evaluate` return a metric named loss")
@@ -238,7 +239,9 @@ class Adapter(Client):
             return ctx.epochs(loader, epochs, steps=steps)
         if steps is None:
             raise TypeError(ITERATOR)
-        return epochs_of(passes_of(ctx._seeded(loader), epochs, steps, ctx.round), ctx._progress, endless=True)
+        return epochs_of(
+            passes_of(seed_loader(ctx, loader), epochs, steps, ctx.round), call_of(ctx).counter, endless=True
+        )
 
     def _round_length(self, ctx: Context) -> tuple[float, int | None]:
         """Returns the epochs of a round, and the steps that replace them if there are any."""
@@ -248,7 +251,7 @@ class Adapter(Client):
     def _same_context(self, ctx: Context) -> Context:
         """Returns the one context object that the user's functions see, updated to ``ctx``. So a context that they keep
         stays valid."""
-        self._user_context = ctx if self._user_context is None else self._user_context.turn_to(ctx)
+        self._user_context = ctx if self._user_context is None else overwrite(self._user_context, ctx)
         return self._user_context
 
     @abstractmethod

@@ -6,17 +6,18 @@ import inspect
 import warnings
 from typing import Any
 
+from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import Progress, TimeUp
+from umbel.sdk.steps import StepCounter, TimeUp
 
 
-def delegate_steps(progress: Progress) -> None:
+def delegate_steps(counter: StepCounter) -> None:
     """Lets a trainer count the steps from now on. Raises TimeUp if a script starts a further one after the deadline."""
-    if progress.delegated and progress.stop_here():
-        progress.cut = True
+    if counter.delegated and counter.stop_here():
+        counter.cut = True
         raise TimeUp
-    progress.delegate(None, certain=False)
+    counter.delegate(None, certain=False)
 
 
 def rounds_before(ctx: Context) -> int:
@@ -27,11 +28,11 @@ def total_rounds(ctx: Context) -> int:
     return max(ctx.rounds, ctx.round, 1)
 
 
-def stops_early(callbacks: list[Any], progress: Progress) -> bool:
+def stops_early(callbacks: list[Any], counter: StepCounter) -> bool:
     """Whether the training may end before its planned steps: as the user has declared, or else if the code of a
     callback mentions a stop flag of Lightning or transformers."""
-    if progress.stops_early is not None:
-        return progress.stops_early
+    if counter.stops_early is not None:
+        return counter.stops_early
     names: set[str] = set()  # of the attributes and globals in the callbacks' methods
     for cls in {base for callback in callbacks for base in type(callback).__mro__}:
         # These stop only at the planned end, or at the deadline.
@@ -53,10 +54,10 @@ def begins_again(component: object) -> Remark:
     )
 
 
-def fast_forward_scheduler(scheduler: Any, position: int, progress: Progress) -> None:
+def fast_forward_scheduler(scheduler: Any, position: int, report: CallReport) -> None:
     """Steps a learning-rate scheduler to where the earlier rounds have left it. One that follows a metric stays."""
     if "metrics" in inspect.signature(scheduler.step).parameters:
-        progress.remarks += (begins_again(scheduler),)
+        report.add(begins_again(scheduler))
         return
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", UserWarning)  # that the optimizer has not made a step yet

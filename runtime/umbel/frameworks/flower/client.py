@@ -26,7 +26,7 @@ from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, extract_pl
 from umbel.manifest.strategies import DEFAULT_STRATEGY
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update, buffer
 from umbel.sdk.arrays import as_array
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.layout import Array, is_float
@@ -166,11 +166,11 @@ class FlowerClient(Client):
             self._check_weight(reply.weight, ctx)
         node.save_state(ctx, context)
         if self._shared.dropped_state:  # only a training can give a notice
-            ctx._progress.remarks += (Remark("context.state", STATE_DROPPED),)
+            call_of(ctx).report.add(Remark("context.state", STATE_DROPPED))
         metrics = self._select_metrics(TRAIN, reply, ctx)
         for (kind, *_), caveats in self._shared.caveats.items():
             for name, caveat in caveats.items():
-                ctx._progress.remarks += (Remark(f"{kind} {name}", caveat.message),)
+                call_of(ctx).report.add(Remark(f"{kind} {name}", caveat.message))
         return Update(reply.arrays, metrics)
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from umbel.frameworks.inferred.carried_values import CarriedValues
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 NUMBERS = (int, float, np.number, np.bool_)
@@ -103,7 +103,7 @@ class Attributes(CarriedValues):
 
     @contextlib.contextmanager
     def training(self, state: dict[str, Any], ctx: Context, user: object = None) -> Iterator[None]:
-        if ctx._dp_sgd is not None or ctx.world_size > 1:  # they are computed without noise, or differ by rank
+        if call_of(ctx).dp_sgd is not None or ctx.world_size > 1:  # they are computed without noise, or differ by rank
             self.leave_in_process("under DP-SGD or with several ranks")
         with super().training(state, ctx, user):
             before = self._marks()
@@ -138,7 +138,7 @@ class Attributes(CarriedValues):
         names = [path.lstrip(".") for path in dict.fromkeys(paths)]
         more = f" and {len(names) - 1} more" if names[1:] else ""
         text = f"Umbel does not save the attribute {names[0]}{more} {reason}; if the training depends on it, "
-        ctx._progress.remarks += (Remark(f"attribute {names[0]}", text + self._remedy(names)),)
+        call_of(ctx).report.add(Remark(f"attribute {names[0]}", text + self._remedy(names)))
 
     def _places(self, paths: Collection[str]) -> Iterator[tuple[str, dict[str, Any], str]]:
         for path in sorted(paths):

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from umbel.frameworks.inferred import evaluation_steps
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 ROUND = "-round"  # after an entry's name: the round that has stored it
@@ -59,7 +59,7 @@ class CarriedValues(ABC):
         self.restore(state, ctx, user)
         self._holds = None
         if self._lost_change:
-            ctx._progress.remarks += (NO_FOLDER,)
+            call_of(ctx).report.add(NO_FOLDER)
         yield
         data = self.read()
         if data:

@@ -14,7 +14,7 @@ import jax
 import numpy as np
 
 from umbel.frameworks.inferred.script_variables import ScriptVariable, script_variables
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 
@@ -85,7 +85,7 @@ def _give_up(name: str, reason: str, state: dict[str, Any], ctx: Context) -> Non
     for stale in [key for key in state if key.startswith(f"{name}/")]:
         del state[stale]
     text = f"a restart loses {name}, and the silos of a simulation share it, because {reason}"
-    ctx._progress.remarks += (Remark(f"state {name}", text),)
+    call_of(ctx).report.add(Remark(f"state {name}", text))
 
 
 def _is_state(value: Any, plain: bool) -> bool:

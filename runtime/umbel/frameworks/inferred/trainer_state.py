@@ -20,7 +20,7 @@ from torch.utils._pytree import tree_leaves
 from umbel.frameworks.common import trainers
 from umbel.frameworks.inferred.attributes import ABSENT, NUMBERS, ObjectMark, changes, mark
 from umbel.frameworks.inferred.torch import optimizer_state as saving
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 # By the id of a live callback, which may have no hash: the values that its stored attributes had at first.
@@ -51,8 +51,8 @@ class TrainerPart(ABC):
             self._state[self._key] = np.frombuffer(saving.to_bytes(entry), np.uint8)
 
     def _tell(self, remark: Remark) -> None:
-        if remark not in self._ctx._progress.remarks:
-            self._ctx._progress.remarks += (remark,)
+        if remark not in call_of(self._ctx).report.remarks:
+            call_of(self._ctx).report.add(remark)
 
 
 class LossScale(TrainerPart):
@@ -102,7 +102,7 @@ class CallbackState(TrainerPart):
 
         The first stop alone would tell too late: a best loss from the last round has then cut this round short.
         """
-        return f"{self._key}/stops" in self._state or trainers.stops_early([self._callback], self._ctx._progress)
+        return f"{self._key}/stops" in self._state or trainers.stops_early([self._callback], call_of(self._ctx).counter)
 
     def restore(self) -> None:
         self._at_start = self._set_up()
@@ -204,7 +204,7 @@ def note_kept(callbacks: Iterable[Any], ctx: Context) -> None:
                 f"`train` uses the same {name} in each call, so a restart resets it and the silos of a simulation "
                 f"share it; write `callbacks=[{name}(…)]` inside `train`, and compute what has to last from ctx.round"
             )
-            ctx._progress.remarks += (Remark(f"kept {name}", text),)
+            call_of(ctx).report.add(Remark(f"kept {name}", text))
 
 
 def _first_values_of(callback: Any) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Mapping
 
 from umbel.frameworks.inferred.attributes import NUMBERS
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 SHARED = "a restart resets and the silos of a simulation share"
@@ -30,5 +30,5 @@ def noticing(read: Callable[[], Mapping[str, object]], fate: str, remedy: str, c
     if names:
         text = f"the training has changed {', '.join(names[:4])}, which {fate}; if the training depends on it, "
         remark = Remark(f"variable {names[0]}", text + remedy.format(name=names[0]))
-        if remark not in ctx._progress.remarks:
-            ctx._progress.remarks += (remark,)
+        if remark not in call_of(ctx).report.remarks:
+            call_of(ctx).report.add(remark)

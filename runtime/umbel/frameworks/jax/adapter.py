@@ -16,7 +16,7 @@ from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.jax_optimizers import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.local_solver import is_normalized
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.reported_metrics import Remark
@@ -153,7 +153,7 @@ class JaxClient(Adapter):
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
         if is_normalized(ctx):
-            ctx._progress.remarks += (_unchecked_solver_notice(ctx),)
+            call_of(ctx).report.add(_unchecked_solver_notice(ctx))
         self._get_template(ctx)  # `initial` may make the optimizer's state
         with self._optimizers.training(self._state, ctx):
             return self._train_epochs(parameters, ctx)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable, Iterator, Mapping
-from copy import deepcopy
 from typing import Any, TypeVar
 
 import keras
@@ -24,12 +23,11 @@ from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Unsupported, Update
-from umbel.sdk.context import Context, changed
+from umbel.sdk.context import Context, call_of, changed, overwrite, rehearsing
 from umbel.sdk.local_solver import SolverCheck, is_normalized
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
 
 Loaded = TypeVar("Loaded", bound=keras.Model)
 
@@ -194,14 +192,14 @@ class KerasClient(Adapter):
         notes it in the holder's ``unpooled``. The metrics and any changes to the context are discarded.
         """
         batches = self._examples.test(ctx)
-        saved_context = changed(ctx, {})
+        saved_context = changed(ctx)
         batches = batches if self._held_out_count(batches) else self._examples.train(ctx)
         if isinstance(batches, Iterator):  # an evaluation would never end
             return
-        ctx.turn_to(changed(ctx, {"state": deepcopy(ctx.state), "_progress": Progress()}))
-        with contextlib.suppress(Exception):  # a job that never evaluates needs no working `evaluate`
+        # A job that never evaluates needs no working `evaluate`.
+        with rehearsing(ctx, ctx.round), contextlib.suppress(Exception):
             self._measure(parameters, batches, ctx)
-        ctx.turn_to(saved_context)
+        overwrite(ctx, saved_context)  # whose generator begins again
         seed_globals(ctx.seed, ctx.round, ctx.silo)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -230,7 +228,7 @@ class KerasClient(Adapter):
         arrays = {name: value_of(v) for name, v in weights_by_name(model).items() if name in parameters}
         for layer in (layer for layer in layers if layer.buffer in parameters):
             # The server multiplies by the silo's weight. This factor turns any such weight into the number of examples.
-            factor = self.num_examples(ctx) / ctx._weight if ctx._weight else 1.0
+            factor = self.num_examples(ctx) / call_of(ctx).weight if call_of(ctx).weight else 1.0
             arrays[layer.buffer] = layer.contribution(parameters, state, ctx.round, factor)
         return Update(arrays, metrics)
 
@@ -256,13 +254,13 @@ class KerasClient(Adapter):
             named = _name_keras_metrics(returned, model)
             trained, metrics = split_model_and_metrics(named, lambda value: _is_model(value, model))
             metrics, remarks = without_counts(metrics, model)
-            ctx._progress.remarks += remarks
+            call_of(ctx).report.add(*remarks)
             if isinstance(trained, list):
                 model.set_weights(trained)
             elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
                 model.set_weights(trained.get_weights())
         if steps:
-            ctx._progress.recount(steps)
+            call_of(ctx).counter.recount(steps)
         return metrics
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:

@@ -19,7 +19,7 @@ from umbel.frameworks.inferred.transformers.trainer_check import CheckedConfigs,
 from umbel.frameworks.lightning.hooks import interruptible, keep_sigterm, package_of
 from umbel.frameworks.torch.adapter import Source, TrainerClient
 from umbel.sdk.api import Client, ReturnError, Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import WholeDataset
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import Remark, WithRemarks
@@ -138,7 +138,9 @@ class LightningClient(TrainerClient):
         """A silo counts when it joins, so an unsuitable trainer is refused before round 1."""
         count = super().num_examples(ctx)
         trains = count and ctx.role == "Train"
-        if trains and ctx._dp_sgd is None and repr(ctx.config) not in self._checked:  # DP-SGD has its own refusal
+        if (
+            trains and call_of(ctx).dp_sgd is None and repr(ctx.config) not in self._checked
+        ):  # DP-SGD has its own refusal
             self._check_trainer(self._same_context(ctx))
             self._checked.add(repr(ctx.config))
         return count

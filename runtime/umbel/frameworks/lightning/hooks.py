@@ -32,7 +32,7 @@ from umbel.frameworks.inferred.lightning.outside_trainer import (
     UnsavedChanges,
 )
 from umbel.frameworks.inferred.lightning.stale_reads import EarlierMetrics
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import SAME_ROWS
@@ -155,7 +155,7 @@ class RoundHooks:
         self._callbacks: list[trainer_state.CallbackState] = []
         self._expects_stop = False
         self._ctx = ctx
-        self._progress = ctx._progress
+        self._counter = call_of(ctx).counter
         self._continued = continued
         self._limits = TrainerLimits(UNLIMITED, UNLIMITED)  # of one round, as the user has set them
         self._steps_left = math.inf
@@ -168,7 +168,7 @@ class RoundHooks:
         keep_sigterm(trainer)
         if stage != "fit":
             return
-        trainers.delegate_steps(self._progress)
+        trainers.delegate_steps(self._counter)
         limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
         self._limits = limits
         if _used_trainers.get(trainer) == limits:  # a script that has raised the limits wants the trainer to continue
@@ -203,15 +203,15 @@ class RoundHooks:
         self._steps_left = this_round.planned(first_epoch, epochs - trainer.current_epoch, steps - trainer.global_step)
         planned = int(self._steps_left) if math.isfinite(self._steps_left) else 0
         countable = module.automatic_optimization or math.isinf(steps)  # else a batch makes any number of steps
-        self._expects_stop = trainers.stops_early([*trainer.callbacks, module], self._progress)
-        self._progress.delegate(planned, countable and not self._expects_stop)
+        self._expects_stop = trainers.stops_early([*trainer.callbacks, module], self._counter)
+        self._counter.delegate(planned, countable and not self._expects_stop)
 
         # Without shuffling, a round that reads a part of an epoch reads the same part each time.
         loader = trainer.train_dataloader
         in_order = hasattr(loader, "sampler") and may_be_ordered(loader)
         limited = trainer.num_training_batches < (length_of(loader) or math.inf)
         if in_order and (limited or self._steps_left < this_round.steps_of(first_epoch)):
-            self._progress.remarks += (SAME_ROWS,)
+            self._counter.report.add(SAME_ROWS)
         if self._continued:
             end = timeline.after(max(1, self._ctx.round), epochs, steps)
             self._resume(trainer, module, timeline, start, end)
@@ -228,7 +228,7 @@ class RoundHooks:
         # Schedulers and Lightning's own callbacks are replayed without data.
         timeline.replay(start, module)
         if timeline.hook_failed:
-            self._progress.remarks += (OWN_STEP,)
+            self._counter.report.add(OWN_STEP)
         # What the user's hooks have done cannot be replayed, and comes from the silo's state.
         changes.parts = self._list_stateful_parts(trainer, module, timeline)
         averaging = package_of(module).callbacks.StochasticWeightAveraging
@@ -249,11 +249,11 @@ class RoundHooks:
             start = start._replace(steps=steps * trainers.rounds_before(self._ctx) // rounds)
             timeline.set_step(start.steps)
         self._shift_limits(trainer, start)
-        self._progress.remarks += tuple(_report_resets(trainer, module))
+        self._counter.report.add(*_report_resets(trainer, module))
         if end.rest:  # the round ends within an epoch
             length = timeline.steps_of(end.epochs)
             if math.isfinite(length):
-                self._progress.remarks += tuple(_report_partial_epoch(trainer, module, int(length), self._limits.steps))
+                self._counter.report.add(*_report_partial_epoch(trainer, module, int(length), self._limits.steps))
 
     def _shift_limits(self, trainer: Any, start: Position) -> None:
         """Makes the round's limits count from ``start``: after 4 epochs, max_epochs=2 becomes 6."""
@@ -293,14 +293,14 @@ class RoundHooks:
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
         if trainer.num_training_batches != self._first_epoch_batches:
             self._drop_plan()
-            if self._continued and OTHER_LENGTH not in self._progress.remarks:
-                self._progress.remarks += (OTHER_LENGTH,)
+            if self._continued and OTHER_LENGTH not in self._counter.report.remarks:
+                self._counter.report.add(OTHER_LENGTH)
 
     def _drop_plan(self) -> None:
         """Called if an epoch has other steps than planned. Only ``max_steps`` then still fixes the round's length."""
         if self._limits.steps == UNLIMITED:
             self._steps_left = math.inf
-            self._progress.delegate(None, certain=False)
+            self._counter.delegate(None, certain=False)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         if self._continued and math.isinf(trainer.num_training_batches) and trainer.is_last_batch:
@@ -310,11 +310,11 @@ class RoundHooks:
         """A hook of the script's own is not replayed, so the layers that it has frozen or unfrozen are stored."""
         if not self._continued:
             return
-        if not (module.automatic_optimization or self._progress.cut) and self._limits.steps == UNLIMITED:
+        if not (module.automatic_optimization or self._counter.cut) and self._limits.steps == UNLIMITED:
             self._state[MANUAL_STEPS] = np.array([max(1, self._ctx.round), trainer.global_step])
         for part in self._stored_at_end:
             part.store()
-        if trainer.should_stop and not (self._expects_stop or self._progress.cut):
+        if trainer.should_stop and not (self._expects_stop or self._counter.cut):
             for callback in self._callbacks:  # any of them may have done it, and would stop each later round at once
                 callback.note_stop()
                 callback.store()
@@ -329,7 +329,7 @@ class RoundHooks:
             return  # the gradients are still accumulated
         self._global_step = step
         self._steps_left -= 1
-        if self._progress.trainer_step(last=self._steps_left == 0):
+        if self._counter.trainer_step(last=self._steps_left == 0):
             # The deadline has come. Lightning ignores `should_stop` until these minimums are reached.
             for owner, name in ((trainer.fit_loop, "min_epochs"), (trainer.fit_loop.epoch_loop, "min_steps")):
                 self.undo.callback(setattr, owner, name, getattr(owner, name))

@@ -16,7 +16,7 @@ from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.sklearn import columns, fitted_state, missing_classes, scalers
 from umbel.frameworks.sklearn.estimators import Estimators, check_solver, lacks_warm_start, warn_of_schedule_resets
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.model_file import ModelFile, ModelFileError
 from umbel.sdk.reported_metrics import Remark
 
@@ -215,7 +215,7 @@ class SklearnClient(Adapter):
         predictor = fitted_state.final_step(model)
         if self._pool_scalers:
             scalers.check_poolable(model, ctx)
-            scalers.prepare_for_training(model, parameters, ctx._local_parameters, ctx.round)
+            scalers.prepare_for_training(model, parameters, call_of(ctx).local_parameters, ctx.round)
         check_solver(predictor, ctx)
         missing_classes.patch_fit(predictor)
         if not ctx.data.features:
@@ -238,15 +238,15 @@ class SklearnClient(Adapter):
             columns.check_feature_names(model, ctx.data.features)
 
         if not ctx.data.features and columns.has_named_columns(model, self._examples.as_returned(ctx)):
-            ctx._progress.remarks += (columns.BY_POSITION,)
-        ctx._progress.columns = () if ctx.data.features else columns.get_recorded_columns(model)
+            call_of(ctx).report.add(columns.BY_POSITION)
+        call_of(ctx).report.columns = () if ctx.data.features else columns.get_recorded_columns(model)
         fitted = fitted_state.final_step(model)  # not `predictor`, if `train` has returned a new model
         if fitted_state.has_decaying_rate(fitted):
             self._state[SGD_STEPS] = np.asarray(fitted.t_)
         if missing_classes.had_one_class(predictor):
-            ctx._progress.remarks += (ONE_CLASS,)
+            call_of(ctx).report.add(ONE_CLASS)
         if lacks_warm_start(predictor):
-            ctx._progress.remarks += (COLD_START,)
+            call_of(ctx).report.add(COLD_START)
         arrays = {name: array for name, array in fitted_state.get_arrays(model).items() if name in parameters}
         arrays |= self._collect_statistics(model, parameters, ctx)
         return Update({name: _reshape_like(array, parameters[name]) for name, array in arrays.items()}, metrics)
@@ -255,13 +255,13 @@ class SklearnClient(Adapter):
         """Returns the buffers that the silo sends for the scalers of a trained model."""
         # The server multiplies by the silo's weight. This factor turns any such weight into the number of examples.
         has_preprocessing = len(fitted_state.list_steps(model)) > 1
-        factor = self.num_examples(ctx) / ctx._weight if ctx._weight and has_preprocessing else 1.0
-        ctx._progress.remarks += tuple(scalers.record_round(model, parameters, ctx.round, self._state))
+        factor = self.num_examples(ctx) / call_of(ctx).weight if call_of(ctx).weight and has_preprocessing else 1.0
+        call_of(ctx).report.add(*scalers.record_round(model, parameters, ctx.round, self._state))
         buffers = scalers.compute_contributions(model, parameters, ctx.round, self._state, factor)
         if self._pool_scalers:
-            ctx._progress.remarks += tuple(scalers.report_unpooled(model, ctx._local_parameters))
+            call_of(ctx).report.add(*scalers.report_unpooled(model, call_of(ctx).local_parameters))
         if ctx.round == ctx.rounds:
-            ctx._progress.remarks += tuple(scalers.report_unconverged(model, parameters, self._state))
+            call_of(ctx).report.add(*scalers.report_unconverged(model, parameters, self._state))
         return buffers
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
@@ -288,7 +288,7 @@ class SklearnClient(Adapter):
         if not ctx.data.features:
             columns.record_input_columns(model, columns.PREDICT_METHODS)
         metrics = self._evaluate(model, batches, ctx)
-        ctx._progress.columns = () if ctx.data.features else columns.get_recorded_columns(model)
+        call_of(ctx).report.columns = () if ctx.data.features else columns.get_recorded_columns(model)
         return metrics
 
     def _load_model(self, parameters: Mapping[str, Any], ctx: Context) -> Any:

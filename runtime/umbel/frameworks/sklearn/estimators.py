@@ -16,7 +16,7 @@ from umbel.frameworks.common.arguments import build
 from umbel.frameworks.inferred.unsaved_values import noticing
 from umbel.frameworks.sklearn import columns, fitted_state
 from umbel.sdk.api import Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.local_solver import SolverCheck, SolverSettings
 from umbel.sdk.reported_metrics import Remark
 
@@ -49,7 +49,7 @@ def warn_of_schedule_resets(estimator: Any, knows_round: bool, ctx: Context) -> 
     is_perceptron = isinstance(estimator, MLPClassifier | MLPRegressor)
     if is_perceptron and estimator.solver == "sgd" and estimator.learning_rate != "constant":
         text = f"learning_rate={estimator.learning_rate!r} begins again in each round; to lower the rate over all "
-        ctx._progress.remarks += (Remark("schedule", text + "rounds, compute learning_rate_init from ctx.round"),)
+        call_of(ctx).report.add(Remark("schedule", text + "rounds, compute learning_rate_init from ctx.round"))
 
     def read_hyperparameters() -> dict[str, str]:
         settings = estimator.get_params() if hasattr(estimator, "get_params") and not knows_round else {}

@@ -18,7 +18,7 @@ import numpy as np
 from umbel.frameworks.sklearn.fitted_state import FREEZE_REMEDY, iter_scaler_arrays, list_steps
 from umbel.frameworks.sklearn.statistics import Extremes, Floats, Moments, Statistics, statistics_for
 from umbel.sdk.api import Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import matches
 
@@ -57,7 +57,7 @@ def check_poolable(model: Any, ctx: Context) -> None:
     """Raises Unsupported if a step of a loaded model is about to learn values that cannot be the pooled data's."""
     for prefix, step in list_steps(model)[:-1]:
         arrays = dict(iter_scaler_arrays(step))
-        private = any(matches(prefix + name, ctx._local_parameters) for name in arrays)
+        private = any(matches(prefix + name, call_of(ctx).local_parameters) for name in arrays)
         already_set = any(np.any(array) for array in arrays.values())
         if not arrays or private or already_set or getattr(step, "strategy", "") == "constant":
             continue
@@ -66,7 +66,7 @@ def check_poolable(model: Any, ctx: Context) -> None:
         if statistics is None:
             fault = "cannot get the values of the pooled data, which follow from no sums"
             remedy = f"use StandardScaler or an imputer of means, or {remedy}"
-        elif ctx._single_updates:
+        elif call_of(ctx).single_updates:
             fault = f"cannot get the values of the pooled data under {ctx.strategy}, which takes no mean of all silos"
         elif isinstance(statistics, Extremes) and ctx.rounds == 1:
             fault = "needs several rounds to find the range of the pooled data"

@@ -15,7 +15,7 @@ import contextlib
 import importlib.util
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from copy import copy, deepcopy
+from copy import deepcopy
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
@@ -41,10 +41,10 @@ from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
-from umbel.sdk.context import Context, changed
+from umbel.sdk.call import RUNNING_WORKERS
+from umbel.sdk.context import Context, call_of, changed, rehearsing
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import RUNNING_WORKERS, Progress
 
 if TYPE_CHECKING:
     from umbel.frameworks.torch.dp_sgd.training import PrivateTraining
@@ -150,21 +150,22 @@ class TorchClient(Adapter):
         return isinstance(self._source, torch.nn.Module) or not takes_context(self._source)
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        return self._managed_module(self._same_context(ctx)).initial_tensors(views=ctx._only_initial)
+        return self._managed_module(self._same_context(ctx)).initial_tensors(views=call_of(ctx).only_initial)
 
     def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
         return pretrained.convert_checkpoint(self._module_slot[0].module, files)
 
     def check_dp_sgd(self, ctx: Context) -> str:
-        """Returns a line on how this silo would train under ``ctx._dp_sgd``. Raises Unsupported."""
+        """Returns a line on how this silo would train under ``call_of(ctx).dp_sgd``. Raises Unsupported."""
         return str(self._prepare_dp_sgd(self._same_context(ctx)))
 
     def _check_privacy_terms(self, ctx: Context) -> None:
         """Raises Unsupported if the job or the site demands more of DP-SGD than this client gives."""
         self._variables.check(ctx)
-        if ctx._dp_sgd is not None and ctx._dp_sgd.persons:
+        dp_sgd = call_of(ctx).dp_sgd
+        if dp_sgd is not None and dp_sgd.persons:
             raise refusals.refusal(refusals.NO_PERSONS)
-        if ctx._dp_sgd is not None and ctx._dp_sgd.declared_loss:
+        if dp_sgd is not None and dp_sgd.declared_loss:
             raise refusals.refusal(refusals.OWN_LOOP)
 
     def _require_opacus_and_one_rank(self, ctx: Context) -> None:
@@ -183,7 +184,8 @@ class TorchClient(Adapter):
 
     def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> PrivateTraining | None:
         """Probes the user's loop, and returns this round's DP-SGD for it; None without DP-SGD. Raises Unsupported."""
-        if ctx._dp_sgd is None:
+        dp_sgd = call_of(ctx).dp_sgd
+        if dp_sgd is None:
             return None
         if self._uses_trainer:
             raise refusals.refusal(refusals.TRAINER)
@@ -199,24 +201,21 @@ class TorchClient(Adapter):
             managed.load(parameters)
         probe = Probe(loader, partial(managed.restore, self._client_token), partial(self._train_for_probe, ctx=ctx))
         # The probe draws from a copy of the context, and the seeding is repeated, so that it shifts no random numbers.
-        self._loss_is_mean = probe.run(RandomSource.of(changed(ctx, {}), ctx._dp_sgd.secret), self._loss_is_mean)
+        self._loss_is_mean = probe.run(RandomSource.of(changed(ctx), dp_sgd.secret), self._loss_is_mean)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
-        return PrivateTraining(ctx, ctx._dp_sgd, loader, self._round_length(ctx), self._loss_is_mean)
+        return PrivateTraining(ctx, dp_sgd, loader, self._round_length(ctx), self._loss_is_mean)
 
     def _train_for_probe(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
         """Calls `train` outside the round's count of steps, with the same random numbers each time."""
         self._optimizers(ctx)  # notes their initial state, which the trial must not change
-        saved_context = copy(ctx)
-        progress = Progress()
-        ctx.turn_to(changed(ctx, {"round": max(1, ctx.round), "_progress": progress, "state": deepcopy(ctx.state)}))
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
-        try:
-            with self._attach_trainers(module, ctx):
-                self._call_train(in_training_mode(module), next(ctx.epochs(batches)), ctx)
-        finally:
-            ctx.turn_to(saved_context)  # the script may have kept this object
-            if progress.delegated:  # `train` has started a Trainer
-                raise refusals.refusal(refusals.TRAINER)
+        with rehearsing(ctx, max(1, ctx.round)) as counter:
+            seed_globals(ctx.seed, ctx.round, ctx.silo)
+            try:
+                with self._attach_trainers(module, ctx):
+                    self._call_train(in_training_mode(module), next(ctx.epochs(batches)), ctx)
+            finally:
+                if counter.delegated:  # `train` has started a Trainer
+                    raise refusals.refusal(refusals.TRAINER)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         dp_sgd = self._prepare_dp_sgd(ctx, parameters)
@@ -235,12 +234,12 @@ class TorchClient(Adapter):
 
         # What the strategy adds to each gradient: FedProx's μ·(w − anchor), and a correction such as SCAFFOLD's.
         mu = float(ctx.strategy_parameters.get("mu", 0.0))
-        terms = ctx._terms
+        terms = call_of(ctx).gradient_terms
         terms.used = True
         anchor = managed.key_by_tensor(terms.anchor or {})
         correction = managed.key_by_tensor(terms.correction or {})
         # The strategy's callback runs after each optimizer step, on the module's weights, and not after each batch.
-        ctx._progress.after_step = None
+        call_of(ctx).counter.after_step = None
         after_step = partial(managed.call_with_weights, terms.after_step) if terms.after_step else None
 
         optimizers = self._optimizers(ctx)
@@ -267,12 +266,12 @@ class TorchClient(Adapter):
         if (mu or terms.needed) and not steps.done and managed.differs_from(parameters):
             raise Unsupported(f"`train` changed the weights itself, so {ctx.strategy} {NO_OPTIMIZER}")
         arrays = managed.export_arrays()
-        ctx._progress.optimizers_idle = not (steps.done or steps.foreign)
+        call_of(ctx).report.optimizers_idle = not (steps.done or steps.foreign)
         # SCAFFOLD and FedNova divide by the optimizer's steps, which gradient accumulation makes fewer than batches.
         if steps.done and (terms.plain_rate is not None or strategies.has(ctx.strategy, Trait.STEP_COUNTS)):
-            ctx._progress.recount(steps.max_per_parameter)
+            call_of(ctx).counter.recount(steps.max_per_parameter)
         terms.corrected.update(managed.received_names(steps.corrected))
-        ctx._progress.remarks += tuple(self._collect_remarks(managed, seed, ctx))
+        call_of(ctx).report.add(*self._collect_remarks(managed, seed, ctx))
         return Update(arrays | managed.constants(parameters), metrics)
 
     def _rehearse(
@@ -285,16 +284,16 @@ class TorchClient(Adapter):
         optimizers. It sees that round again, since it may create them under ``if ctx.round == 1``.
         """
         managed = self._managed_module(ctx)
-        saved_context = copy(ctx)
         module = managed.restore(self._client_token)
         shown_round = made_in if 0 < made_in < ctx.round else ctx.round
-        ctx.turn_to(changed(ctx, {"round": shown_round, "_progress": Progress(), "state": deepcopy(ctx.state)}))
-        try:
-            with self._script_state(ctx).rehearsing(), extent, self._attach_trainers(module, ctx):
-                for epoch in self._epochs(ctx):
-                    self._call_train(in_training_mode(module), epoch, ctx)
-        finally:
-            ctx.turn_to(saved_context)
+        with (
+            rehearsing(ctx, shown_round),
+            self._script_state(ctx).rehearsing(),
+            extent,
+            self._attach_trainers(module, ctx),
+        ):
+            for epoch in self._epochs(ctx):
+                self._call_train(in_training_mode(module), epoch, ctx)
         managed.restore(self._client_token)
         managed.load(parameters)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
@@ -325,7 +324,11 @@ class TorchClient(Adapter):
         if not copied_back and isinstance(trained, torch.nn.Module) and not stepped_module():
             managed.refuse_new_layers(trained, steps.foreign)
         # The steps on a copy did not get the strategy's gradient terms.
-        if copied_back and not stepped_module() and (ctx.strategy_parameters.get("mu") or ctx._terms.needed):
+        if (
+            copied_back
+            and not stepped_module()
+            and (ctx.strategy_parameters.get("mu") or call_of(ctx).gradient_terms.needed)
+        ):
             raise Unsupported(f"`train` trained a module of its own; {ctx.strategy} needs the one that it got")
         return metrics
 
@@ -340,7 +343,11 @@ class TorchClient(Adapter):
             if 0 < last_round < ctx.round and last_seed == current_seed:
                 yield SAME_SEED
             self._last_manual_seed = ctx.round, current_seed
-        if ctx._progress.with_workers and not self._in_population and RUNNING_WORKERS not in ctx._progress.remarks:
+        if (
+            call_of(ctx).persistent_loaders
+            and not self._in_population
+            and RUNNING_WORKERS not in call_of(ctx).report.remarks
+        ):
             yield RUNNING_WORKERS  # already in the first round, because the adapter keeps its loaders
         if ctx.world_size > 1 and not torch.distributed.is_initialized():
             yield NO_PROCESS_GROUP
@@ -368,7 +375,7 @@ class TorchClient(Adapter):
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token).eval()
         # `evaluate` may step a scheduler such as ReduceLROnPlateau. A trainer has done that while it trained.
-        scheduler_steps_count = not (self._uses_trainer or self._in_training_loss or ctx._dp_sgd)
+        scheduler_steps_count = not (self._uses_trainer or self._in_training_loss or dp_sgd)
         with (
             self._script_state(ctx).evaluating(ctx, self._client_token),
             self._optimizers(ctx).evaluating(ctx, scheduler_steps_count),
@@ -376,9 +383,10 @@ class TorchClient(Adapter):
         ):
             managed.load(parameters)  # last, because an object in ``keep`` may contain the module
             try:
-                if ctx._dp_sgd is not None:
+                dp_sgd = call_of(ctx).dp_sgd
+                if dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)
-                    return evaluate_per_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
+                    return evaluate_per_example(evaluate, batches, dp_sgd.metrics, self._persons)
                 return self._call_evaluate(module, batches, ctx)
             except RuntimeError as error:
                 if self._evaluate_needs_grad or "does not require grad" not in str(error):
@@ -403,7 +411,7 @@ class TorchClient(Adapter):
     def _managed_module(self, ctx: Context) -> ManagedModule:
         if not self._module_slot:
             factory = partial(self._new_module, ctx)
-            module = build_without_weights(factory) if ctx._without_values else factory()
+            module = build_without_weights(factory) if call_of(ctx).without_values else factory()
             self._module_slot.append(ManagedModule(module))
             seed_globals(ctx.seed, ctx.round, ctx.silo)  # back from the factory's seed to this call's
         return self._module_slot[0]

@@ -20,7 +20,7 @@ from umbel.frameworks.torch.dp_sgd.trainer_rows import evaluate_rows
 from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
 from umbel.sdk.api import Client, Evaluation, Unsuitable, Unsupported, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of
 
 NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_input_tokens_seen")  # ends of names
@@ -150,7 +150,7 @@ class TransformersClient(TrainerClient):
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         evaluation = super().evaluate(parameters, ctx)
-        if ctx._dp_sgd is not None:  # the rows were counted one by one
+        if call_of(ctx).dp_sgd is not None:  # the rows were counted one by one
             return evaluation
         # The user may have given the trainer another split than the held-out one, or a part of it.
         return Evaluation(self._evaluated_rows or evaluation.num_examples, evaluation.metrics)
@@ -161,13 +161,14 @@ class TransformersClient(TrainerClient):
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         """Under differential privacy, evaluates the trainer's own, tokenized rows one at a time."""
-        if ctx._dp_sgd is None:
+        dp_sgd = call_of(ctx).dp_sgd
+        if dp_sgd is None:
             return self._measure(parameters, batches, ctx)
         self._capture_reference(ctx)
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token).eval()
         managed.load(parameters)
-        return evaluate_rows(self._make_trainer(module, ctx), batches, ctx._dp_sgd.metrics)
+        return evaluate_rows(self._make_trainer(module, ctx), batches, dp_sgd.metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         self._capture_reference(ctx)
@@ -185,15 +186,15 @@ class TransformersClient(TrainerClient):
         create_scheduler = trainer.create_scheduler
         for callback in trainer.callback_handler.callbacks:
             if isinstance(callback, EarlyStoppingCallback):
-                ctx._progress.remarks += (trainers.begins_again(callback),)
+                call_of(ctx).report.add(trainers.begins_again(callback))
         if trainer.args.load_best_model_at_end:
-            ctx._progress.remarks += (trainers.begins_again("load_best_model_at_end"),)
+            call_of(ctx).report.add(trainers.begins_again("load_best_model_at_end"))
 
         # With 100 steps a round and 5 rounds, round 3 gets a schedule of 500 steps that stands at step 200.
         def create_job_scheduler(num_training_steps: int, optimizer: Any = None) -> Any:
             create_scheduler(num_training_steps * trainers.total_rounds(ctx), optimizer)
             earlier_steps = num_training_steps * trainers.rounds_before(ctx)
-            trainers.fast_forward_scheduler(trainer.lr_scheduler, earlier_steps, ctx._progress)
+            trainers.fast_forward_scheduler(trainer.lr_scheduler, earlier_steps, call_of(ctx).report)
             return trainer.lr_scheduler
 
         trainer.create_scheduler = create_job_scheduler

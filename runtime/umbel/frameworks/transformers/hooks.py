@@ -16,9 +16,9 @@ from umbel.frameworks.common import trainers
 from umbel.frameworks.inferred.trainer_state import note_kept
 from umbel.frameworks.inferred.transformers.trainer_callbacks import own_callbacks
 from umbel.sdk.batches import unwrapped
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
-from umbel.sdk.steps import SAME_ROWS, Progress
+from umbel.sdk.steps import SAME_ROWS, StepCounter
 
 # accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
 STEP_STRIDE = 1_009
@@ -29,17 +29,17 @@ JOB_STRIDE = 2_654_435_761
 class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
     """A callback that counts a trainer's steps, and stops the trainer when the round is about to close."""
 
-    def __init__(self, progress: Progress, certain: bool) -> None:
-        self._progress = progress
+    def __init__(self, counter: StepCounter, certain: bool) -> None:
+        self._counter = counter
         self._certain = certain
 
     def on_train_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
-        self._progress.delegate(max(0, state.max_steps - state.global_step), self._certain)
+        self._counter.delegate(max(0, state.max_steps - state.global_step), self._certain)
         if _repeats_rows(train_dataloader, state.max_steps * args.gradient_accumulation_steps):
-            self._progress.remarks += (SAME_ROWS,)
+            self._counter.report.add(SAME_ROWS)
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        if self._progress.trainer_step(last=control.should_training_stop):
+        if self._counter.trainer_step(last=control.should_training_stop):
             control.should_training_stop = True
 
 
@@ -60,16 +60,16 @@ def attached(ctx: Context) -> Iterator[None]:
 
     @functools.wraps(original)
     def train(trainer: Any, *args: Any, **kwargs: Any) -> Any:
-        trainers.delegate_steps(ctx._progress)
+        trainers.delegate_steps(call_of(ctx).counter)
         trainer.train_dataset = unwrapped(trainer.train_dataset)
         # A stream starts again in each round, so `max_steps` takes its first rows each time.
         if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
-            ctx._progress.remarks += (SAME_ROWS,)
+            call_of(ctx).report.add(SAME_ROWS)
         # `umbel.transformers.federate` patches this method. Without it, the script runs the trainer in its own `train`.
         if "on_train_end" not in vars(trainer.callback_handler):  # else `trainer_callbacks` carries them
             note_kept(own_callbacks(trainer), ctx)
-        stops_early = trainers.stops_early(trainer.callback_handler.callbacks, ctx._progress)
-        deadline = DeadlineCallback(ctx._progress, certain=not stops_early)
+        stops_early = trainers.stops_early(trainer.callback_handler.callbacks, call_of(ctx).counter)
+        deadline = DeadlineCallback(call_of(ctx).counter, certain=not stops_early)
         trainer.add_callback(deadline)
         try:
             with _shift_seeds(trainer, ctx):
@@ -88,7 +88,7 @@ def attached(ctx: Context) -> Iterator[None]:
 def _shift_seeds(trainer: Any, ctx: Context) -> Iterator[None]:
     """Gives each training other seeds, or every round would shuffle alike. The first training of a job with seed 0 is
     that of the plain script."""
-    shift = ctx.seed * JOB_STRIDE + trainers.rounds_before(ctx) * ROUND_STRIDE + ctx._progress.done * STEP_STRIDE
+    shift = ctx.seed * JOB_STRIDE + trainers.rounds_before(ctx) * ROUND_STRIDE + call_of(ctx).counter.done * STEP_STRIDE
     fields = [(trainer.args, "seed"), (trainer.args, "data_seed"), (trainer.accelerator.dataloader_config, "data_seed")]
     seeds = [(owner, name, seed) for owner, name in fields if (seed := getattr(owner, name, None)) is not None]
     for owner, name, seed in seeds:

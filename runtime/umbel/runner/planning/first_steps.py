@@ -18,7 +18,7 @@ from umbel.frameworks.common.adapter import MISCOUNTED
 from umbel.job import FederatedJob
 from umbel.runner.tables import Tables
 from umbel.sdk.api import Client, Unsuitable
-from umbel.sdk.steps import NO_PLAN, TRIAL_STEPS, Progress
+from umbel.sdk.steps import NO_PLAN, TRIAL_STEPS, StepCounter
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines
@@ -32,20 +32,20 @@ NOT_TRIED = "`train` was not tried"
 
 
 class BriefClients(OneByOne):
-    """Virtual clients that stop after a few steps. ``last`` is the progress of the latest call."""
+    """Virtual clients that stop after a few steps. ``last`` has the steps of the latest call."""
 
-    last = Progress()
+    last = StepCounter()
 
     def count(self, silos: Sequence[str]) -> list[int]:
         """No update is weighted, so the data of the silos that do not train stay unloaded."""
         return [max(1, self.plan.job.spec.privacy.min_examples)] * len(silos)
 
-    def progress(self, share: float) -> Progress:
-        progress = Progress()
-        self.last = progress
+    def make_counter(self, share: float) -> StepCounter:
+        counter = StepCounter()
+        self.last = counter
         end = time.monotonic() + SECONDS
-        progress.ask = lambda: progress.done >= (TRIAL_STEPS if time.monotonic() < end else 1)
-        return progress
+        counter.is_time_up = lambda: counter.done >= (TRIAL_STEPS if time.monotonic() < end else 1)
+        return counter
 
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
         if not (self.last.stopped and (kind == METRIC or about in OF_A_CUT)):

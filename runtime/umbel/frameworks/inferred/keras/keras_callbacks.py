@@ -16,7 +16,7 @@ import keras
 from umbel.frameworks.inferred.attributes import NUMBERS, Attributes
 from umbel.frameworks.inferred.script_variables import script_variables
 from umbel.frameworks.inferred.unsaved_values import SHARED, noticing, numbers_of
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 WITHIN_A_ROUND = (keras.callbacks.ReduceLROnPlateau, keras.callbacks.EarlyStopping, keras.callbacks.SwapEMAWeights)
@@ -99,7 +99,7 @@ def begins_again(callback: Any, ctx: Context) -> Iterator[None]:
             f"{kind}.{changed[0]} is not carried over rounds; if it should be, set its first value only in `__init__`, "
             f"and write callback = {kind}(…) once, outside `train` and in the same file"
         )
-        ctx._progress.remarks += (Remark(f"{kind}.{changed[0]}", text),)
+        call_of(ctx).report.add(Remark(f"{kind}.{changed[0]}", text))
 
 
 def _numbers(callback: Any) -> dict[str, str]:

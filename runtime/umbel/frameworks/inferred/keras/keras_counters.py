@@ -18,7 +18,7 @@ from umbel.frameworks.inferred.keras.keras_callbacks import (
     is_progress_bar,
 )
 from umbel.frameworks.inferred.keras.keras_steps import ignoring_reads
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 STEPS = "iterations"  # in the silo's state
@@ -84,9 +84,9 @@ class JobCounters:
                     _wrap(callback, name, functools.partial(ignoring_reads, self._call_hook), undo)
             yield
         if any(getattr(getattr(callback, "params", None), "epochs_read", False) for callback in callbacks):
-            self._ctx._progress.remarks += (TOTAL_EPOCHS,)
+            call_of(self._ctx).report.add(TOTAL_EPOCHS)
         if self._read and self._knows_round:
-            self._ctx._progress.remarks += (OWN_ITERATIONS,)
+            call_of(self._ctx).report.add(OWN_ITERATIONS)
         self._shown |= bool(callbacks)
 
     def store(self) -> None:

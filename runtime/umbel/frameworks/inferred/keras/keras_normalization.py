@@ -16,7 +16,7 @@ import keras
 import numpy as np
 
 from umbel.frameworks.inferred.keras.keras_optimizers import value_of
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import matches
 
@@ -65,7 +65,7 @@ class PooledNormalization:
 
     def is_shared(self, ctx: Context) -> bool:
         """Whether the layer's statistics travel. A private layer has nothing to pool."""
-        return not any(matches(name, ctx._local_parameters) for name in self._variables)
+        return not any(matches(name, call_of(ctx).local_parameters) for name in self._variables)
 
     def replaces_own(self, received: Mapping[str, Any], round_: int) -> bool:
         """Whether silos have sent statistics in earlier rounds of this job."""
@@ -97,13 +97,13 @@ class PooledNormalization:
         last = f"{self.buffer}/round"
         in_turn = state.get(last, ctx.round - 1) == ctx.round - 1 and self.buffer in state
         if not in_turn and self.replaces_own(received, ctx.round) and self.unpooled not in state:
-            ctx._progress.remarks += (UNEVEN,)
+            call_of(ctx).report.add(UNEVEN)
 
         def adapt(*arguments: Any, **named: Any) -> None:
             type(self.layer).adapt(self.layer, *arguments, **named)
             own = self.values()
             if not np.allclose(own, state.get(self.buffer, own), rtol=1e-3, atol=1e-6):
-                ctx._progress.remarks += (CHANGING,)
+                call_of(ctx).report.add(CHANGING)
             state[self.buffer] = own
             if self.unpooled in state or not self.replaces_own(received, ctx.round):
                 expected[:] = own
@@ -112,7 +112,7 @@ class PooledNormalization:
             self.layer.finalize_state()
 
         shared = self.is_shared(ctx)
-        if shared and self.buffer in received and not ctx._single_updates:
+        if shared and self.buffer in received and not call_of(ctx).single_updates:
             vars(self.layer)["adapt"] = adapt
         try:
             yield
@@ -121,7 +121,7 @@ class PooledNormalization:
         if self.buffer in state:
             state[last] = np.array(ctx.round)
         if shared and not np.array_equal(self.values(), expected):
-            ctx._progress.remarks += (NOT_POOLED,)
+            call_of(ctx).report.add(NOT_POOLED)
 
     def contribution(self, received: Mapping[str, Any], state: Mapping[str, Any], round_: int, factor: float) -> Any:
         """Returns the buffer to send. ``factor``: the silo's examples, divided by its weight in the server's mean."""

@@ -17,7 +17,7 @@ from umbel.frameworks.inferred.attributes import NUMBERS
 from umbel.frameworks.inferred.keras.keras_steps import APPLIED, has_value, steps_of
 from umbel.frameworks.inferred.script_variables import script_variables
 from umbel.frameworks.inferred.unsaved_values import noticing
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 NADAM = "_u_product"  # a variable that Keras makes without `add_variable`, and does not list in mixed precision
@@ -89,13 +89,13 @@ class OtherOptimizers:
             yield
             for prefix in changed(or_built=True):
                 self._store(prefix, state)
-        ctx._progress.remarks += tuple(self._in_process.values())
+        call_of(ctx).report.add(*self._in_process.values())
         for stale in [name for name in state if name.startswith(tuple(self._in_process))]:
             del state[stale]
         if of_train and of_train.intersection(held_by(self._model)):
-            ctx._progress.remarks += (MADE_IN_TRAIN,)
+            call_of(ctx).report.add(MADE_IN_TRAIN)
         elif any(steps_of(optimizer) > before for optimizer, before in unknown.items()):
-            ctx._progress.remarks += (NOT_FOUND,)
+            call_of(ctx).report.add(NOT_FOUND)
 
     @contextlib.contextmanager
     def evaluating(self, state: Mapping[str, Any]) -> Iterator[None]:
@@ -165,7 +165,7 @@ class OtherOptimizers:
                 elif new[prefix].built and not built:
                     self._unbuilt.add(prefix)
             elif self._rate_set.get(prefix) == ctx.round and steps_of(new[prefix]) > steps:
-                ctx._progress.remarks += (SET_UP_ONCE,)
+                call_of(ctx).report.add(SET_UP_ONCE)
 
     def _flags(self) -> set[tuple[str, bool | None]]:
         found = script_variables(self._train, lambda value: value is None or type(value) is bool)

@@ -26,7 +26,7 @@ from umbel.frameworks.inferred.keras.keras_counters import JobCounters, override
 from umbel.frameworks.inferred.keras.keras_optimizers import inner
 from umbel.frameworks.inferred.keras.keras_steps import READ
 from umbel.sdk.api import Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 # Names in the state.
@@ -86,13 +86,13 @@ def carried(
         return
     whole = f"{OPTIMIZER}0" in state or _has_to_last(optimizer)
     if not whole and inner(optimizer) in READ:
-        ctx._progress.remarks += (COUNT_RESTARTS,)
+        call_of(ctx).report.add(COUNT_RESTARTS)
     if first is not None and (rate := _rate(optimizer)) not in (of_callbacks or [first])[-1:]:
         state[TRAINS_RATE] = rate
         if RATE in state and not knows_round:
             state[RATE] = rate
     elif knows_round and state.pop(TRAINS_RATE, None) is not None and not (whole or of_callbacks):
-        ctx._progress.remarks += (RATE_IS_RESET,)
+        call_of(ctx).report.add(RATE_IS_RESET)
     lasting = variables | scale if whole else scale  # with its first loss scale, each round would skip its first steps
     state |= {name: np.array(keras.ops.convert_to_numpy(variable)) for name, variable in lasting.items()}
 
@@ -131,15 +131,15 @@ def _continued_fit(
         callbacks = call.arguments.get("callbacks") or ()
         callbacks = getattr(callbacks, "callbacks", callbacks)  # a CallbackList
         callbacks = keras.tree.flatten(callbacks)
-        ctx._progress.remarks += tuple(
+        call_of(ctx).report.remarks += tuple(
             trainers.begins_again(callback) for callback in callbacks if isinstance(callback, WITHIN_A_ROUND)
         )
         keras_batches.show_all_steps(call.arguments.get("x"))
         if keras_batches.may_repeat_rows(call.arguments):
-            ctx._progress.remarks += (keras_batches.FIRST_BATCHES,)
+            call_of(ctx).report.add(keras_batches.FIRST_BATCHES)
         optimizer = getattr(model, "optimizer", None)
         if getattr(inner(optimizer), "use_ema", False):
-            ctx._progress.remarks += (AVERAGE_ENDS,)
+            call_of(ctx).report.add(AVERAGE_ENDS)
         before = _rate(optimizer) if _has_plain_rate(optimizer) else None
         counts_itself = "initial_epoch" in call.arguments and not knows_round
         with (
@@ -175,12 +175,12 @@ def _continued_call(
     own = [callback for callback in callbacks if is_own(callback)]
     if "initial_epoch" not in arguments and (scheduled or any(map(_sees_epochs, own))):
         if knows_round:
-            ctx._progress.remarks += (OWN_EPOCHS,)
+            call_of(ctx).report.add(OWN_EPOCHS)
             yield
             return
         first = int(state.get(EPOCHS, 0))
         if first and arguments.get("epochs", 1) > 1:
-            ctx._progress.remarks += (CONTINUED,)
+            call_of(ctx).report.add(CONTINUED)
         state[EPOCHS] = first + arguments.get("epochs", 1)
         arguments.update(initial_epoch=first, epochs=state[EPOCHS])
         if own and not isinstance(arguments["callbacks"], keras.callbacks.CallbackList):

@@ -21,7 +21,7 @@ from umbel.frameworks.inferred.attributes import ABSENT, ObjectMark, changes, ma
 from umbel.frameworks.inferred.lightning.epochs import Position, is_replayed
 from umbel.frameworks.inferred.torch.script_state import OF_FRAMEWORKS
 from umbel.frameworks.inferred.trainer_state import TrainerPart
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 Settings = list[list[dict[str, float]]]  # for each group of each optimizer
@@ -117,7 +117,7 @@ class HookChanges:
 
     def _epoch_end(self, hook: Callable[[], None]) -> None:
         trainer = self._trainer
-        cut_by_deadline = self._ctx._progress.cut
+        cut_by_deadline = call_of(self._ctx).counter.cut
         if not (trainer.is_last_batch or cut_by_deadline):
             if self._end.rest and self._end.epochs == trainer.current_epoch:
                 self._store()  # the next round goes on with this epoch, and calls the hook again
@@ -146,7 +146,7 @@ class HookChanges:
                 self._set(self._stored["settings"])
                 self._changed_by_hook = True
             elif not self._finetunes:
-                self._ctx._progress.remarks += (RATE_LOST,)
+                call_of(self._ctx).report.add(RATE_LOST)
         self._scheduled_settings = self._settings()
 
     def _store(self) -> None:
@@ -160,7 +160,7 @@ class HookChanges:
         if not self._schedule_begins_again() and (
             self._changed_by_hook or self._settings() != self._scheduled_settings
         ):
-            next_round = None if self._ctx._progress.cut else self._ctx.round + 1
+            next_round = None if call_of(self._ctx).counter.cut else self._ctx.round + 1
             stored |= {"configured": self._initial_settings, "settings": self._settings(), "next_round": next_round}
         self._state.pop(NAME, None)
         if stored:

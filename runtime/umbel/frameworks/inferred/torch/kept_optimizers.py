@@ -33,7 +33,7 @@ from umbel.frameworks.inferred.torch.optimizer_state import IN_PROCESS, STEPPED_
 from umbel.frameworks.inferred.torch.optimizers_made_in_train import MadeInTrain, Rehearse
 from umbel.sdk.adapter_state import PREFIX
 from umbel.sdk.api import Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 
 SUMMARY = "-summary"  # after an optimizer's name in the silo's state
 NO_FOLDER = (
@@ -180,8 +180,8 @@ class KeptOptimizers:
         if self._lost_steps and ctx.state_dir is None:
             raise Unsupported(NO_FOLDER)
         named = self._named(ctx)
-        later = self._later if ctx.world_size == 1 and ctx._dp_sgd is None else None
-        self._restore(state, ctx, always=ctx._dp_sgd is not None)  # DP-SGD has tried `train` without noise
+        later = self._later if ctx.world_size == 1 and call_of(ctx).dp_sgd is None else None
+        self._restore(state, ctx, always=call_of(ctx).dp_sgd is not None)  # DP-SGD has tried `train` without noise
         if later is not None:
             rehearsed = later.make_again(state, rehearse, shared)
             if rehearsed:
@@ -205,7 +205,7 @@ class KeptOptimizers:
                 later.before_step(optimizer, ctx)
             elif self._first_round.setdefault(optimizer, ctx.round) != ctx.round and optimizer.state:
                 self._first_round[optimizer] = ctx.round
-                ctx._progress.remarks += (IN_PROCESS,)
+                call_of(ctx).report.add(IN_PROCESS)
 
         outside = {name: kept.outside.state_dict() for name, kept in named.items()}
         with register_optimizer_step_pre_hook(before_step):
@@ -215,7 +215,7 @@ class KeptOptimizers:
                 _pop_with_linked(kept.optimizer, waiting)
         for name, kept in named.items():
             if kept.outside.differ_from(outside[name]):
-                ctx._progress.remarks += (NOT_FEDERATED,)
+                call_of(ctx).report.add(NOT_FEDERATED)
             if kept.optimizer not in waiting:
                 self._store(kept, name, state, ctx)
         if later is not None:
@@ -258,21 +258,21 @@ class KeptOptimizers:
     def _restore(self, state: Mapping[str, Any], ctx: Context, always: bool) -> None:
         for name, kept in self._named(ctx).items():
             if not always and kept.was_scheduled_outside():
-                ctx._progress.remarks += (STEPPED_OUTSIDE,)
+                call_of(ctx).report.add(STEPPED_OUTSIDE)
             base = kept.restore(state.get(name), always)
             kept.release()
             entry = evaluation_steps.latest(name, ctx)
             if entry is not None and entry.base == base:
                 kept.apply(entry.settings)
             elif entry is not None and entry.round == ctx.round - 1:  # as in the training of a personal model
-                ctx._progress.remarks += (STEPPED_OUTSIDE,)
+                call_of(ctx).report.add(STEPPED_OUTSIDE)
 
     def _store(self, kept: KeptOptimizer, name: str, state: dict[str, Any], ctx: Context) -> None:
         state.pop(name, None)
         state.pop(name + SUMMARY, None)
         scheduled = any("initial_lr" in group for group in kept.optimizer.param_groups)
-        if ctx._dp_sgd is not None and scheduled and not kept.schedulers:  # `train` has made a scheduler
-            ctx._progress.remarks += (IN_PROCESS,)
+        if call_of(ctx).dp_sgd is not None and scheduled and not kept.schedulers:  # `train` has made a scheduler
+            call_of(ctx).report.add(IN_PROCESS)
         try:
             saved = kept.save()
             if saved is not None:
@@ -281,7 +281,7 @@ class KeptOptimizers:
                     state[name + SUMMARY] = kept.summary()
         except UNSTORABLE:
             kept.is_stored = False
-            ctx._progress.remarks += (IN_PROCESS,)
+            call_of(ctx).report.add(IN_PROCESS)
 
 
 def _pop_with_linked(optimizer: Optimizer, waiting: set[Optimizer]) -> set[Optimizer]:

@@ -20,7 +20,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from umbel.frameworks.inferred.torch import optimizer_state as saving
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 # For each optimizer's last step: one parameter that stands for all, its gradient, and that gradient's version.
@@ -132,7 +132,7 @@ def accumulated_gradients(
 
     with register_optimizer_step_post_hook(after_step):
         yield
-    if ctx._progress.cut or ctx._progress.delegated:  # a framework's trainer ends each epoch with a step
+    if call_of(ctx).counter.cut or call_of(ctx).counter.delegated:  # a framework's trainer ends each epoch with a step
         return
     left: dict[tuple[int, int], torch.Tensor] = {}
     for number, optimizer in enumerate(optimizers):

@@ -26,7 +26,7 @@ from torch.optim.optimizer import register_optimizer_step_pre_hook
 from umbel.frameworks.inferred.torch import optimizer_state as saving
 from umbel.frameworks.inferred.torch.optimizer_extras import OutsideParameters, Wrappers
 from umbel.sdk.api import Unsuitable, Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 PREFIX = "made-in-train/"  # of the names in the silo's state
@@ -168,7 +168,7 @@ class MadeInTrain:
         for name in [name for name in state if rehearsed and name.startswith(PREFIX) and name not in alive]:
             if REUSED in state:
                 raise Unsupported(NOT_MADE_AGAIN.format(name.split("/")[1]))
-            ctx._progress.remarks += (saving.IN_PROCESS,)
+            call_of(ctx).report.add(saving.IN_PROCESS)
         self._stale = []
         for name, kept in alive.items():
             survivor = self._survivors[name]
@@ -178,14 +178,14 @@ class MadeInTrain:
             elif isinstance(kept, LRScheduler) and saved is None:
                 self._stale += [] if rehearsed else [survivor]
             elif isinstance(kept, LRScheduler) and saving.position(kept) != survivor.position:
-                ctx._progress.remarks += (saving.STEPPED_OUTSIDE,)
+                call_of(ctx).report.add(saving.STEPPED_OUTSIDE)
             elif saved is None and kept in self._first_groups and not rehearsed:
                 kept.state.clear()
                 saving.set_groups(kept, self._first_groups[kept])
             if survivor.wrappers and COUNTERS + name in state:
                 survivor.wrappers.load_state_dict(saving.from_bytes(state[COUNTERS + name].data))
             elif survivor.wrappers and any(survivor.wrappers.state_dict()):  # their first values were never seen
-                ctx._progress.remarks += (saving.IN_PROCESS,)
+                call_of(ctx).report.add(saving.IN_PROCESS)
             survivor.holds = None
             survivor.position = saving.position(kept)
         self._stepped.clear()
@@ -206,7 +206,7 @@ class MadeInTrain:
             return
         _owners[optimizer] = self._identity, ctx.silo
         if OutsideParameters(optimizer, self._module).parameters:
-            ctx._progress.remarks += (OUTSIDE,)
+            call_of(ctx).report.add(OUTSIDE)
         if optimizer in self._first_groups:
             self._stepped_again.add(optimizer)
             self._note_reuse(optimizer, ctx.silo)
@@ -242,10 +242,10 @@ class MadeInTrain:
         if any((kept := stale.reference()) and saving.position(kept) != stale.position for stale in self._stale):
             if shared:
                 raise Unsuitable(SHARED.format("a scheduler"))
-            ctx._progress.remarks += (saving.IN_PROCESS,)
+            call_of(ctx).report.add(saving.IN_PROCESS)
         self._has_state |= any(optimizer.state for optimizer in self._stepped)
         self._forget_replaced()
-        self._discover(by_trainer=ctx._progress.delegated)
+        self._discover(by_trainer=call_of(ctx).counter.delegated)
         for name in [name for name in state if name.startswith(REUSED)]:
             del state[name]
         for name, kept in self._alive().items():
@@ -253,7 +253,7 @@ class MadeInTrain:
             try:
                 data = saving.serialized(kept, self._module)
             except saving.UNSTORABLE:
-                ctx._progress.remarks += (saving.IN_PROCESS,)
+                call_of(ctx).report.add(saving.IN_PROCESS)
                 del self._survivors[name]
                 continue
             state[name] = np.frombuffer(data, np.uint8)
@@ -265,11 +265,11 @@ class MadeInTrain:
                 if any(counters):
                     state[COUNTERS + name] = np.frombuffer(saving.to_bytes(counters), np.uint8)
             if isinstance(kept, LRScheduler) and kept.optimizer in self._unscheduled and _is_marked(kept.optimizer):
-                ctx._progress.remarks += (LATE,)
+                call_of(ctx).report.add(LATE)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)
         if self._has_unstored_wrapper():
-            ctx._progress.remarks += (saving.IN_PROCESS,)
+            call_of(ctx).report.add(saving.IN_PROCESS)
         self._trained = True
 
     def _has_unstored_wrapper(self) -> bool:

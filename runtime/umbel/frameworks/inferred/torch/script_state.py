@@ -27,7 +27,7 @@ from umbel.frameworks.inferred.torch.declared_objects import DeclaredValues
 from umbel.frameworks.inferred.unsaved_values import SHARED, noticing, numbers_of
 from umbel.sdk.adapter_state import PREFIX
 from umbel.sdk.api import Unsupported
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 SCALER = "scaler/"  # before a GradScaler's name in the silo's state
@@ -149,7 +149,7 @@ class ScriptState:
                 "resets both before each call. That is fine if it is meant to train again; otherwise, set them in "
                 "every call, as in `if epoch >= 2:`"
             )
-            ctx._progress.remarks += (Remark("frozen once", text),)
+            call_of(ctx).report.add(Remark("frozen once", text))
         if frozen:
             state[FROZEN] = np.frombuffer("\n".join(sorted(frozen)).encode(), np.uint8)
 
@@ -204,7 +204,7 @@ class ScriptState:
                 f"the training has changed {', '.join(names[:4])}, which a restart resets and the silos of a "
                 f"simulation share; if the training depends on it, {remedy}"
             )
-            ctx._progress.remarks += (Remark(f"variable {names[0]}", text),)
+            call_of(ctx).report.add(Remark(f"variable {names[0]}", text))
 
     def _scalers(self) -> dict[str, Any]:
         variables = self._variables.values()
@@ -231,7 +231,7 @@ class ScriptState:
             state[SCALER + name] = np.frombuffer(saving.to_bytes(scaler.state_dict()), np.uint8)
             if name not in before:
                 text = f"`train` has made the GradScaler {name.lstrip('.')}, so a restart resets it; if it is to last, "
-                ctx._progress.remarks += (Remark("scaler", text + "make it at the top of the file"),)
+                call_of(ctx).report.add(Remark("scaler", text + "make it at the top of the file"))
 
     def _accelerators(self) -> dict[str, Any]:
         kind = getattr(sys.modules.get("accelerate"), "Accelerator", None)
@@ -253,11 +253,11 @@ class ScriptState:
                     f"`train` has made the Accelerator {name}, so a restart resets its count of accumulated batches; "
                     "if it is to last, make it at the top of the file"
                 )
-                ctx._progress.remarks += (Remark("accelerator", text),)
+                call_of(ctx).report.add(Remark("accelerator", text))
 
 
 def _can_carry(ctx: Context) -> bool:
-    return ctx._dp_sgd is None and ctx.world_size == 1
+    return call_of(ctx).dp_sgd is None and ctx.world_size == 1
 
 
 def _frozen(module: torch.nn.Module) -> set[str]:

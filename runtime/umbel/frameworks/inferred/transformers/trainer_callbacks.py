@@ -12,7 +12,7 @@ from transformers.trainer_callback import ExportableState, TrainerCallback
 
 from umbel.frameworks.inferred.torch import optimizer_state
 from umbel.frameworks.inferred.trainer_state import CallbackState, LossScale, TrainerPart, count_hooks, of_callbacks
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 LIBRARIES = {"transformers", "trl", "umbel"}
@@ -95,7 +95,7 @@ def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any]
     if going_on and ctx.round <= 1:
         state[SAW_START] = np.ones((), np.uint8)
     elif going_on and SAW_START not in state:
-        ctx._progress.remarks += (MISSED_START,)
+        call_of(ctx).report.add(MISSED_START)
     parts = [LossScale(trainer.accelerator, state, ctx), *saved]
     parts += [TrainableParameters(trainer, state, ctx)] if going_on else []
 
@@ -104,7 +104,7 @@ def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any]
         for part in parts:
             part.restore()
         if _evaluates_at_other_steps(trainer, own):
-            ctx._progress.remarks += (EVALUATION_STEPS,)
+            call_of(ctx).report.add(EVALUATION_STEPS)
         return control
 
     def on_train_end(*given: Any, **named: Any) -> Any:

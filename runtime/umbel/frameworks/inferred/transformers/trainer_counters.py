@@ -15,7 +15,7 @@ from typing import Any
 from transformers.trainer_callback import TrainerState
 
 from umbel.frameworks.common import trainers
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of
 from umbel.sdk.reported_metrics import Remark
 
@@ -61,8 +61,8 @@ def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[Callabl
     def counter(state: Any, at_start: bool, name: str) -> Any:
         value = getattr(state, name)
         if knows_round:
-            if OWN_COUNTERS not in ctx._progress.remarks:
-                ctx._progress.remarks += (OWN_COUNTERS,)
+            if OWN_COUNTERS not in call_of(ctx).report.remarks:
+                call_of(ctx).report.add(OWN_COUNTERS)
             return value
         if at_start and name in ("global_step", "epoch"):
             return value

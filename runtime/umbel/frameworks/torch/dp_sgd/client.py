@@ -18,7 +18,7 @@ from umbel.frameworks.torch.dp_sgd.evaluation import held_out_units
 from umbel.frameworks.torch.dp_sgd.units import Persons, group_rows_by_unit
 from umbel.sdk.api import Client, Update
 from umbel.sdk.batches import Batches
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 
 if TYPE_CHECKING:
     from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
@@ -124,8 +124,9 @@ class LossClient(TorchClient):
         )
 
     def _check_privacy_terms(self, ctx: Context) -> None:
-        if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):
-            raise refusals.refusal(refusals.NO_PERSONS if ctx._dp_sgd.persons else refusals.ONLY_EXAMPLES)
+        dp_sgd = call_of(ctx).dp_sgd
+        if dp_sgd is not None and dp_sgd.persons != (self._persons is not None):
+            raise refusals.refusal(refusals.NO_PERSONS if dp_sgd.persons else refusals.ONLY_EXAMPLES)
 
     def _new_training(self, ctx: Context) -> DeclaredTraining:
         self._check_privacy_terms(ctx)
@@ -147,13 +148,13 @@ class LossClient(TorchClient):
         self._training = training
         if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
             self._managed_module(ctx).load(parameters)
-            ctx._progress.remarks += tuple(training.compare_with_batches(ctx))
+            call_of(ctx).report.add(*training.compare_with_batches(ctx))
         try:
             update = super()._fit(parameters, ctx)
         finally:
             self._training = None
             self._optimizer = None
-        ctx._progress.remarks += training.report(ctx.round)
+        call_of(ctx).report.add(*training.report(ctx.round))
         if training.noise is not None:
             training.noise.confirm_applied()
         return update

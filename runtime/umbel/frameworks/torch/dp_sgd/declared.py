@@ -19,7 +19,7 @@ from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
 from umbel.frameworks.torch.dp_sgd.training import RoundNoise
 from umbel.frameworks.torch.dp_sgd.units import Persons, UnitBatches, UnitGroup
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
 
@@ -38,7 +38,7 @@ class DeclaredTraining:
         length: tuple[float, int | None],
         loss: Loss,
     ) -> None:
-        terms = ctx._dp_sgd
+        terms = call_of(ctx).dp_sgd
         random_source = RandomSource.of(ctx, terms is not None and terms.secret)
         self.batches = UnitBatches(
             loader, persons, random_source, lambda first: choose_microbatch_size(module, first, bool(persons))

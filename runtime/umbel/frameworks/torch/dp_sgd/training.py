@@ -21,7 +21,7 @@ from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.rdp_accountant import Allowance
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, passes_of
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class RoundNoise:
         self._terms = terms
         self._random_source = random_source
         self._batches = batches
-        self._progress = ctx._progress
+        self._counter = call_of(ctx).counter
         self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
         self._multiplier = calibrate_noise(batches.rate, max(1, self._planned), terms)
         self._done = 0
@@ -76,7 +76,7 @@ class RoundNoise:
     def confirm_applied(self) -> None:
         """Records the noise multiplier, without which the silo refuses to send the update. Raises Unsupported."""
         # Only the deadline may end the round early. A stop that depends on the data would reveal something about it.
-        if self._done != self._planned and not self._progress.stopped:
+        if self._done != self._planned and not self._counter.stopped:
             raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
         self._terms.noise_multiplier = self._multiplier
 
@@ -96,7 +96,7 @@ class PrivateTraining:
         self._parameters: list[Tensor] = []
         self._counts = GradientCounts()
         self._round = ctx.round
-        self._progress = ctx._progress
+        self._counter = call_of(ctx).counter
 
     def __str__(self) -> str:
         return str(self._noise)
@@ -112,7 +112,7 @@ class PrivateTraining:
 
     def finish(self) -> None:
         """Allows the round's update to be sent. Raises Unsupported."""
-        self._progress.remarks += self._counts.report(self._round)
+        self._counter.report.add(*self._counts.report(self._round))
         self._noise.confirm_applied()
 
     def _add_gradient(self, backward: BackwardPass) -> None:

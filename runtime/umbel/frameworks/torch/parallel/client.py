@@ -25,13 +25,13 @@ from umbel.frameworks.torch.tensors import as_tensor
 from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.arrays import as_array
 from umbel.sdk.batches import Batches
-from umbel.sdk.context import Context, changed
+from umbel.sdk.call import Call
+from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.loaders import length_of
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, as_float
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import Progress
 
 if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
     from umbel.frameworks.torch.parallel.group import RankGroup
@@ -72,7 +72,7 @@ class ParallelClient(TorchClient, LedClient):
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         if ctx.world_size == 1:
             return super().fit(parameters, ctx)
-        if ctx._terms.after_step is not None:
+        if call_of(ctx).gradient_terms.after_step is not None:
             raise Unsupported(
                 f"{ctx.strategy} reads the whole model after each step; use one rank, or another strategy"
             )
@@ -111,11 +111,11 @@ class ParallelClient(TorchClient, LedClient):
     # ---- one call at all ranks
 
     def follow(self, ctx: Context) -> None:
-        while (call := self._connect(ctx).broadcast(source=0)) is not None:
-            state = {name: as_array(tensor) for name, tensor in call["state"].items()}
-            call_state = {"state": state, "_progress": Progress(), "_terms": GradientTerms(*call["terms"])}
-            arguments = () if call["method"] == "num_examples" else (call["parameters"],)
-            getattr(self, call["method"])(*arguments, changed(ctx, call["context"] | call_state))
+        while (request := self._connect(ctx).broadcast(source=0)) is not None:
+            state = {name: as_array(tensor) for name, tensor in request["state"].items()}
+            call = Call(gradient_terms=GradientTerms(*request["terms"]))
+            arguments = () if request["method"] == "num_examples" else (request["parameters"],)
+            getattr(self, request["method"])(*arguments, changed(ctx, call, state=state, **request["context"]))
 
     def release(self, ctx: Context) -> None:
         self._connect(ctx).broadcast(None, source=0)
@@ -133,8 +133,8 @@ class ParallelClient(TorchClient, LedClient):
             raise Unsupported("an earlier call has failed, so the ranks have to be started again")
         self.out_of_step = True  # stays so if the block raises
         group = self._connect(ctx)
-        progress = ctx._progress
-        ask = ctx._progress.ask
+        counter = call_of(ctx).counter
+        is_time_up_here = counter.is_time_up
         if ctx.rank == 0:
             group.broadcast(_describe_call(method, parameters, ctx), source=0)
         if self._used_optimizers is None:  # the first call
@@ -144,11 +144,11 @@ class ParallelClient(TorchClient, LedClient):
             self._used_optimizers = WeakSet()
         seed_globals(ctx.seed, ctx.round, ctx.silo)
         # Rank 0 decides when to stop. A rank that made one more step would wait for the others' gradients for ever.
-        progress.ask = lambda: bool(group.broadcast_int((ask or progress.stop.is_set)(), source=0))
+        counter.is_time_up = lambda: bool(group.broadcast_int(is_time_up_here(), source=0))
         try:
             yield group
         finally:
-            progress.ask = ask
+            counter.is_time_up = is_time_up_here
         self.out_of_step = False
 
     @contextlib.contextmanager
@@ -230,7 +230,7 @@ class ParallelClient(TorchClient, LedClient):
 
 def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
     """Describes a call to the other ranks. Of the model and of the algorithm's terms, it has only the names."""
-    terms = ctx._terms
+    terms = call_of(ctx).gradient_terms
     settings = {name: float(value) for name, value in ctx.strategy_parameters.items()}
     names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (terms.anchor, terms.correction)]
     return {
