@@ -22,9 +22,6 @@ from umbel.tensors.layout import Layout, Region, Tensor
 Bytes = NDArray[np.uint8]
 Floats = NDArray[np.float64]
 
-ALGORITHMS = "algorithms"  # the feature in Hello of clients that run an algorithm's client-side logic
-BUFFER_VALUES = "buffer-values"  # the feature in Welcome of servers that take buffers as values
-
 
 @dataclass(frozen=True)
 class Query:

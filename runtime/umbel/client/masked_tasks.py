@@ -29,9 +29,10 @@ from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import CodeFault
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
+from umbel.common.protocol_features import CARRIES, CENSUS, SECURE_AGGREGATION
 from umbel.core.questions.answering import Answer
 from umbel.errors import CliError, UmbelError
-from umbel.privacy.terms import CARRIES, CENSUS, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.secure_aggregation import answers, training
 from umbel.secure_aggregation.identity import Identity, Objection
 from umbel.secure_aggregation.journal import UnmaskingJournal

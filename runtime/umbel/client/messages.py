@@ -8,15 +8,20 @@ from collections.abc import Sequence
 from importlib import metadata
 from typing import Any
 
-from umbel.aggregation.query import ALGORITHMS
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
-from umbel.common.script_command import INITIAL_VALIDATION
+from umbel.common.protocol_features import (
+    ALGORITHMS,
+    COUNTS_PARTICIPATIONS,
+    ENCODED_MODELS,
+    HALF_PRECISION,
+    INITIAL_VALIDATION,
+    MODEL_DIFFERENCES,
+)
 from umbel.core.task_batch import JoinedJob
-from umbel.privacy.terms import COUNTS_PARTICIPATIONS
-from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS, MODEL_DIFFERENCES
+from umbel.tensors.codecs import CODECS, INT4, INT8_TENSORS
 from umbel.tensors.frozen import patterns
-from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Tensor
+from umbel.tensors.layout import DTYPES, Layout, LayoutError, Tensor
 from umbel.wire import umbel_pb2 as pb
 
 PROTOCOL_VERSIONS = (1,)

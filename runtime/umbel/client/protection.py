@@ -18,12 +18,13 @@ from umbel.client.explanations import too_few_for_results
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.common.failure import DATA, Failure
+from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION
 from umbel.common.script_command import STAND_IN
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.participations import ParticipationCount, TaskId
-from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import JobTerms
 from umbel.sdk.data_names import without_result
 from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb

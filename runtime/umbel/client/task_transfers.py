@@ -159,7 +159,7 @@ class TaskTransfers:
             clock = asyncio.get_running_loop().time
             began = running.upload_began or clock()
             running.upload_began = began
-            if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and running.compressed is None:
+            if header.codec in zstd.COMPRESSIBLE and ZSTD in link.features and running.compressed is None:
                 await self._compress(running, header)
             answer = await self._upload(link, running, header)
             if isinstance(answer, pb.Decline):  # the state could not be stored, so the update must not count

@@ -7,8 +7,6 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from umbel.aggregation.query import BUFFER_VALUES
-from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.client import own_metrics, preflight
 from umbel.client.code_check import CodeCheck
 from umbel.client.current_session import Link
@@ -21,10 +19,9 @@ from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
-from umbel.common.job_code import COMPARES_CODE
 from umbel.common.patience import patience_seconds
+from umbel.common.protocol_features import BUFFER_VALUES, COLUMNS, COMPARES_CODE, FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.privacy.participations import CountUnusable
-from umbel.sdk.data_names import COLUMNS
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
 from umbel.wire import umbel_pb2 as pb

@@ -10,7 +10,6 @@ from pathlib import Path
 from umbel.common.script_command import ScriptCommand
 
 COMPARE_VARIABLE = "UMBEL_COMPARE_CODE"  # set by an agent that runs a job without its image
-COMPARES_CODE = "compares_code"  # the feature with which such a client asks for the server's digests
 NOT_CODE = {"run.json", "pyvenv.cfg", "conda-meta"}  # a folder with one of these is a run, or an environment
 
 

@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 
 DATA = "{data}"
 SAMPLE = "sample="
-INITIAL_VALIDATION = "initial-validation"  # the feature in Hello of a client whose trainers validate before round 1
 STAND_IN = "umbel.script:app"  # in place of the client, for an agent that does not know scripts; it cannot be loaded
 
 _NAME = r"[A-Za-z0-9_][A-Za-z0-9_.-]*"

@@ -14,12 +14,13 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from umbel.common.protocol_features import COLUMNS
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.engine import Engine
-from umbel.sdk.data_names import COLUMNS, ranks
+from umbel.sdk.data_names import ranks
 
 HandleEvent = Callable[[ev.Event], None]  # the coordinator's `handle`
 

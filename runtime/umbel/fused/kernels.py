@@ -19,7 +19,7 @@ from numba import types
 from numba.extending import overload, register_jitable
 from numpy import float32, float64, int64, uint8, uint16, uint32
 
-from umbel.fused.loops import BLOCK, GROUP, LARGEST_USUAL, SCALES_BYTES
+from umbel.fused.int4_format import BLOCK, GROUP, LARGEST_USUAL, SCALES_BYTES
 
 GROUPS = BLOCK // GROUP
 LEVELS = float32(7)

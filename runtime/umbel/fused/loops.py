@@ -13,14 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.fused.compiler import Kernel, compiled
-
-# The format of `umbel.tensors.int4`.
-BLOCK = 1024  # values
-GROUP = 64  # values with one scale
-SCALES_BYTES = 2 * BLOCK // GROUP
-BLOCK_BYTES = SCALES_BYTES + BLOCK // 2
-SHORTEST_BLOCK = 8  # values; fewer at the end belong to the block before
-LARGEST_USUAL = 2.0**120  # sums and differences of a few such values are still finite
+from umbel.fused.int4_format import BLOCK, BLOCK_BYTES, LARGEST_USUAL, SHORTEST_BLOCK
 
 Values = NDArray[Any]
 Bytes = NDArray[np.uint8]

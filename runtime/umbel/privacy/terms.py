@@ -22,16 +22,6 @@ from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaus
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
 
-# Features in Hello, which a client has only if its terms demand them. The first is in Welcome too.
-SECURE_AGGREGATION = "secure-aggregation"
-EXAMPLE_PRIVACY = "example-privacy"
-CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
-CENSUS = "metric-census"  # in Hello; see `umbel.secure_aggregation.census`
-# In the Hello of a client that only asks which job this is; see `umbel.secure_aggregation.scaling`
-NO_SCALING = "scaling:none"
-ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
-BY_SILO = "results-by-silo"  # in Hello: the silo consents to them; in Welcome: the server publishes them
-COUNTS_PARTICIPATIONS = "counts-participations"  # in Hello; see `umbel.privacy.participations`
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
     "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "

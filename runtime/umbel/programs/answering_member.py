@@ -13,8 +13,8 @@ from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.messages import PROTOCOL_VERSIONS, declare
 from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import Member, NotApproved, RefusedError
-from umbel.core.questions.answering import QUESTIONS
-from umbel.privacy.terms import BY_SILO, SECURE_AGGREGATION, PrivacyFile
+from umbel.common.protocol_features import BY_SILO, QUESTIONS, SECURE_AGGREGATION
+from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.replies import Replies
 from umbel.wire import umbel_pb2 as pb

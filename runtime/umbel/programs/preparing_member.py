@@ -13,7 +13,7 @@ from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.messages import TRAINING_FEATURES
 from umbel.client.protection import Protection
 from umbel.client.usercode.requests import ClientSetup
-from umbel.core.questions.answering import QUESTIONS
+from umbel.common.protocol_features import QUESTIONS
 from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.answering_member import AnsweringMember

@@ -24,7 +24,6 @@ from umbel.manifest.merging import DATA_KEY, PREPARED
 
 KEY: Final = DATA_KEY
 MOST_LISTED: Final = 10
-COLUMNS: Final = "agreed-columns"  # a feature in Welcome, and a key of a model's metadata; see `umbel.core.columns`
 
 
 class DataMismatch(UmbelError, ValueError):

@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from umbel.algorithms.algorithm import Algorithm
+from umbel.common.protocol_features import CENSUS
 from umbel.core.coordinator import Coordinator
 from umbel.core.host import Host
 from umbel.job import FederatedJob
-from umbel.privacy.terms import CENSUS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons

@@ -18,7 +18,6 @@ from umbel.privacy.terms import JobTerms
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
 
-PREFIX = "scaling:"
 MISMATCH = (
     "the server and this client may scale masked updates differently; give both the same manifest. If one of them, or "
     "the job's state, is from before Umbel 0.5, name spec.rounds.partialUpdates in it, and FedNova's cap or q-FedAvg's "
@@ -43,7 +42,7 @@ class ScalingRule:
     @classmethod
     def of_terms(cls, terms: JobTerms) -> ScalingRule:
         """Returns the rule of terms from a hub, which has given the same values to every party."""
-        feature = PREFIX + terms.partial_updates
+        feature = SCALING_PREFIX + terms.partial_updates
         profile = strategies.STRATEGIES.get(terms.strategy)
         # FedNova and q-FedAvg take their papers' steps only if a parameter asks for that. Before 0.5 they always did.
         if profile and profile.papers_step and not terms.parameters.get(profile.papers_step):
@@ -52,5 +51,5 @@ class ScalingRule:
 
     def agrees(self, features: Iterable[str]) -> bool:
         """Whether the other side, which has announced these features, follows this rule."""
-        their_rules = [feature for feature in features if feature.startswith(PREFIX)]
+        their_rules = [feature for feature in features if feature.startswith(SCALING_PREFIX)]
         return their_rules == [self.feature] if their_rules else self.matches_old_releases

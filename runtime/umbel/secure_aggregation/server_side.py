@@ -14,11 +14,11 @@ from typing import Protocol
 
 from umbel.aggregation.query import Bytes
 from umbel.aggregation.strategy import RoundStart, weighted
+from umbel.common.protocol_features import CARRIES, NO_SCALING, SECURE_AGGREGATION
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.core.host import Host
 from umbel.job import FederatedJob
-from umbel.privacy.terms import CARRIES, NO_SCALING, SECURE_AGGREGATION
 from umbel.rounds import actions as do
 from umbel.secure_aggregation.model import MaskedModel
 from umbel.secure_aggregation.rounds import MaskedRounds

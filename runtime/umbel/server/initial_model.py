@@ -20,11 +20,12 @@ import numpy as np
 from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
 from umbel.common import exit_codes
+from umbel.common.protocol_features import COLUMNS
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
-from umbel.sdk.data_names import COLUMNS, NO_NAMES, DataNames, listed, names_in, names_of_file
+from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.server import initial_process
 from umbel.server.storage import model_files, model_uri, shards
 from umbel.sizing.job import PROCESS_BYTES

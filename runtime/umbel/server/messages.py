@@ -9,10 +9,11 @@ from typing import Any
 from umbel.aggregation.strategy import Strategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
+from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
-from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
+from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
 from umbel.secure_aggregation import scaling
 from umbel.secure_aggregation.server_side import aggregation_of

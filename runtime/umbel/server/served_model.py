@@ -67,7 +67,7 @@ class ServedModel:
 
     def agree(self, features: Collection[str]) -> str:
         """Returns the codec for a client with these features. Every later version is made in that form too."""
-        codec = codecs.agreed(self.codec, features, self.layout) if codecs.ENCODED_MODELS in features else ""
+        codec = codecs.agreed(self.codec, features, self.layout) if ENCODED_MODELS in features else ""
         self._codecs |= {codec}
         return codec
 

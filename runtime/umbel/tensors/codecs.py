@@ -29,17 +29,16 @@ import numpy as np
 import xxhash
 from numpy.typing import NDArray
 
+from umbel.common import protocol_features
 from umbel.tensors import int4
 from umbel.tensors.layout import FRAME_BYTES, HALVES, Allocate, Layout, Region
 
 BFLOAT16 = "bfloat16"
 INT8 = "int8"
 TOPK = "topk"
-INT8_TENSORS = "int8-tensors"  # also the feature in Hello of clients that know it
-INT4 = "int4"  # also the feature in Hello of clients that know it, in both directions
+INT8_TENSORS = protocol_features.INT8_TENSORS
+INT4 = protocol_features.INT4
 CODECS = (BFLOAT16, INT8, TOPK, INT8_TENSORS, INT4)  # names in the protocol
-MODEL_DIFFERENCES = "model-differences"  # the feature in Welcome of a job whose model changes in int4
-ENCODED_MODELS = "encoded-models"  # the feature in Hello of clients that can decode a model
 BLOCK = 1024
 INT4_BLOCKS = 256  # that are worked on at a time, so that the many passes over them stay in the cache
 MIN_BLOCK = 8  # values in a block: fewer would take more bytes than before

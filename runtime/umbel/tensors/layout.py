@@ -24,7 +24,6 @@ from umbel.errors import UmbelError
 FRAME_BYTES = 2 * 1024 * 1024  # data per frame; larger frames are no faster and occupy memory longer
 HALVES = ("float16", "bfloat16")
 FLOATS = ("float32", "float64", *HALVES)
-HALF_PRECISION = "half-precision"  # the feature in Hello of clients that support HALVES
 INTEGERS = ("int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "bool")
 DTYPES = FLOATS + INTEGERS
 STATE_DTYPES = (*DTYPES, "uint64")  # of arrays that are stored and never sent

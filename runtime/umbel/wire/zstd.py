@@ -17,7 +17,6 @@ from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire.frames import FrameError
 
-FEATURE = "zstd"  # in Welcome, if the server takes such updates
 SUFFIX = "+zstd"  # of the codec in UpdateHeader
 CODEC = codecs.INT8 + SUFFIX
 COMPRESSIBLE = (codecs.INT8, codecs.INT8_TENSORS)

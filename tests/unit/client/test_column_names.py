@@ -12,9 +12,9 @@ from unit.operator.agent.test_privacy import MASKED, PLAIN
 
 from umbel.client.aggregation import PlainAggregation
 from umbel.client.protection import Protection
+from umbel.common.protocol_features import COLUMNS
 from umbel.privacy.terms import NoiseTerms, PrivacyFile
 from umbel.sdk.context import call_of
-from umbel.sdk.data_names import COLUMNS
 
 NOISE = NoiseTerms("Member", 1.0, 1e-6, 1.0, 3, 3)
 

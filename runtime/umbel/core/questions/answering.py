@@ -12,7 +12,6 @@ from umbel.core.questions.packing import unpack
 from umbel.errors import described, place_of
 from umbel.sdk.questions import QuestionContext, Refusal, questions_of
 
-QUESTIONS = "questions"  # a feature in Hello
 QUESTION_FAILED = "QuestionFailed"
 MAX_PAYLOAD = 64 << 20  # bytes
 MAX_ANSWER = 8 * MAX_WORDS + (16 << 20)  # bytes, with the form

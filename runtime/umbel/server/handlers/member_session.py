@@ -14,8 +14,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Protocol
 
 from umbel.common.failure import Failure
+from umbel.common.protocol_features import BY_SILO
 from umbel.job import FederatedJob
-from umbel.privacy.terms import BY_SILO
 from umbel.server import messages
 from umbel.server.handlers.member_check import Members
 from umbel.server.handlers.sessions import Channel, Sessions
@@ -47,8 +47,11 @@ class MemberSession(ABC):
         self._traffic = traffic
 
     @abstractmethod
-    def _missing_feature(self, hello: pb.Hello) -> str | None:
-        """Returns the reason to refuse a client that lacks a feature which this job needs, or None."""
+    def _check_hello(self, hello: pb.Hello) -> str | None:
+        """Returns the reason to refuse a client that lacks a feature or an approval which this job needs, or None."""
+
+    def _note_features(self, hello: pb.Hello) -> None:  # noqa: B027 - a program's session has none
+        """Keeps those of the client's optional features that change what the server sends it."""
 
     def _delay(self) -> float | None:
         """Returns the seconds after which the client should come back, or None if it may join now."""
@@ -122,9 +125,10 @@ class MemberSession(ABC):
         if failure:
             self._gave_up(failure)
             return None
-        reason = self._missing_feature(first.hello)
+        reason = self._check_hello(first.hello)
         if reason:
             return reason
+        self._note_features(first.hello)
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
 
     def _unapproved(self, hello: pb.Hello) -> str | None:

@@ -6,19 +6,24 @@ stored the final model.
 
 from __future__ import annotations
 
-from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.common.failure import DATA, MEMORY, POLICY, Failure
-from umbel.common.job_code import COMPARES_CODE
-from umbel.common.script_command import INITIAL_VALIDATION
+from umbel.common.protocol_features import (
+    ALGORITHMS,
+    BUFFER_VALUES,
+    CENSUS,
+    COLUMNS,
+    COMPARES_CODE,
+    COUNTS_PARTICIPATIONS,
+    HALF_PRECISION,
+    INITIAL_VALIDATION,
+)
 from umbel.job import FederatedJob
 from umbel.manifest.checks.protection import BOUND
 from umbel.manifest.fields.config import Settings
-from umbel.privacy.terms import CENSUS, COUNTS_PARTICIPATIONS
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
-from umbel.sdk.data_names import COLUMNS
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.code_check import served_digests
@@ -30,7 +35,7 @@ from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.telemetry.traffic import Traffic
 from umbel.tensors import codecs
-from umbel.tensors.layout import HALF_PRECISION, Layout
+from umbel.tensors.layout import Layout
 from umbel.wire import failures, zstd
 from umbel.wire import umbel_pb2 as pb
 
@@ -64,9 +69,18 @@ class TrainingSession(MemberSession):
         self._join_limit = join_limit
         self._features: tuple[str, ...] = ()
 
-    def _missing_feature(self, hello: pb.Hello) -> str | None:
-        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE)
+    def _note_features(self, hello: pb.Hello) -> None:
+        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE)
         self._features = tuple(feature for feature in optional if feature in hello.features)
+
+    def _check_hello(self, hello: pb.Hello) -> str | None:
+        return (
+            self._find_missing_feature(hello)
+            or self._unapproved(hello)
+            or aggregation_of(self._job).refusal(hello.features, self._driver.coordinator.model)
+        )
+
+    def _find_missing_feature(self, hello: pb.Hello) -> str | None:
         if self._layouts[0].half_precision and HALF_PRECISION not in hello.features:
             return "HALF_PRECISION"
         compression = self._job.spec.compression
@@ -78,10 +92,7 @@ class TrainingSession(MemberSession):
             return "INITIAL_VALIDATION"
         if BOUND.holds(self._job.spec) and COUNTS_PARTICIPATIONS not in hello.features:
             return "PARTICIPATIONS"
-        reason = self._unapproved(hello)
-        if reason:
-            return reason
-        return aggregation_of(self._job).refusal(hello.features, self._driver.coordinator.model)
+        return None
 
     def _delay(self) -> float | None:
         if self._join_limit is None or self._join_limit.admit() or self._is_awaited():
@@ -115,9 +126,9 @@ class TrainingSession(MemberSession):
             message.welcome.max_upload_bytes = self._driver.coordinator.model.query.reply.nbytes
         aggregation_of(self._job).complete_welcome(message.welcome, self._driver.coordinator.model)
         if message.welcome.update_codec in zstd.COMPRESSIBLE:
-            message.welcome.features.append(zstd.FEATURE)
+            message.welcome.features.append(ZSTD)
         if self._job.spec.compression.model == "Int4":
-            message.welcome.features.append(codecs.MODEL_DIFFERENCES)
+            message.welcome.features.append(MODEL_DIFFERENCES)
         if COMPARES_CODE in self._features:
             message.welcome.code.update(served_digests(self._job.spec.app.reference, self._sessions.code_paths))
         if self._driver.preflights.due():

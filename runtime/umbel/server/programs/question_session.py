@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 
-from umbel.core.questions.answering import MAX_ANSWER, QUESTIONS, Answer
+from umbel.common.protocol_features import QUESTIONS
+from umbel.core.questions.answering import MAX_ANSWER, Answer
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.sdk import questions
@@ -36,7 +37,7 @@ class QuestionSession(MemberSession):
         self._settings = settings
         self._driver = driver
 
-    def _missing_feature(self, hello: pb.Hello) -> str | None:
+    def _check_hello(self, hello: pb.Hello) -> str | None:
         if QUESTIONS not in hello.features:
             return "QUESTIONS"
         return self._unapproved(hello)

@@ -11,13 +11,14 @@ from typing import Any
 
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
+from umbel.common.protocol_features import COLUMNS
 from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import UpdateCounts
-from umbel.sdk.data_names import COLUMNS, listed
+from umbel.sdk.data_names import listed
 from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible

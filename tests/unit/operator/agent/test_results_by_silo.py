@@ -13,7 +13,8 @@ from unit.operator.agent.test_privacy import MASKED, PLAIN, policy
 
 from umbel.client.protection import Protection
 from umbel.client.reconnect_loop import NotApproved
-from umbel.privacy.terms import BY_SILO, JobTerms, NoiseTerms, PrivacyFile
+from umbel.common.protocol_features import BY_SILO
+from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context
 from umbel.wire import umbel_pb2 as pb
 from umbel_operator.agent.approval_page.protection import leaving
