@@ -22,7 +22,7 @@ import umbel
 from umbel.client.initial import make
 from umbel.sdk.call import Call
 from umbel.sdk.context import changed
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 
 RATE = 0.01
 
@@ -41,9 +41,9 @@ def uploaded(device: str, steps: int, corrected: bool) -> float:
     app = umbel.torch.federate(lambda: torch.nn.Linear(256, 256), train, lambda *_: {}, lambda: (batches, None))
     model = make(app, 0, {}, ()).arrays
     correction = {name: np.full_like(array, 0.1) for name, array in model.items()} if corrected else None
-    terms = GradientTerms(correction=correction, plain_rate=RATE)
+    terms = GradientAdditions(correction=correction, plain_rate=RATE)
     before = torch.ops.second_device.uploaded_bytes()
-    app.fit(model, changed(umbel.Context(silo="a", round=1), Call(gradient_terms=terms)))
+    app.fit(model, changed(umbel.Context(silo="a", round=1), Call(gradient_additions=terms)))
     return float(torch.ops.second_device.uploaded_bytes() - before) / sum(array.nbytes for array in model.values())
 
 

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 from jobdoc import item
 
 from umbel.manifest import strategies
-from umbel.manifest.checks import compatibility, protection
+from umbel.manifest.checks import compatibility, privacy_conflicts
 from umbel.manifest.checks.compatibility import CONFLICTS, Setting, equals
 from umbel.manifest.traits import Trait
 
@@ -34,10 +34,10 @@ COLUMNS = {
 }
 # The settings that hold in a job with each kind of protection.
 PROTECTIONS = {
-    "secure aggregation: `Quorum`": (protection.MASKS,),
-    "secure aggregation: `Everyone`": (protection.MASKS, protection.EVERYONE),
-    "differential privacy: `Example`": (protection.NOISE,),
-    "differential privacy: `Member`": (protection.NOISE, protection.MEMBER),
+    "secure aggregation: `Quorum`": (privacy_conflicts.MASKS,),
+    "secure aggregation: `Everyone`": (privacy_conflicts.MASKS, privacy_conflicts.EVERYONE),
+    "differential privacy: `Example`": (privacy_conflicts.NOISE,),
+    "differential privacy: `Member`": (privacy_conflicts.NOISE, privacy_conflicts.MEMBER),
 }
 
 PAGE = """\
@@ -109,7 +109,7 @@ With secure aggregation, the server cannot count the three caps. With differenti
 If no update has changed the model in any round, the job is still Complete, and its message says so.
 """  # noqa: E501
 
-# Explains `protection.EXCLUSIONS`. `_restrictions` checks that no field is missing.
+# Explains `privacy_conflicts.EXCLUSIONS`. `_restrictions` checks that no field is missing.
 RESTRICTIONS = """\
 | with | restriction | reason |
 |---|---|---|
@@ -167,7 +167,9 @@ def _protected() -> Iterator[str]:
     for name in strategies.STRATEGIES:
         spec = SimpleNamespace(strategy=SimpleNamespace(name=name))
         against = [
-            it.protection for it in protection.EXCLUSIONS if it.field == "strategy.name" and it.setting.holds(spec)
+            it.protection
+            for it in privacy_conflicts.EXCLUSIONS
+            if it.field == "strategy.name" and it.setting.holds(spec)
         ]
         cells[name] = ["**no**" if any(it in against for it in held) else "yes" for held in PROTECTIONS.values()]
     return _draw_table(PROTECTIONS, cells)
@@ -175,10 +177,10 @@ def _protected() -> Iterator[str]:
 
 def _restrictions() -> str:
     """Returns the table of what each privacy setting rules out, apart from strategies."""
-    fields = {exclusion.field for exclusion in protection.EXCLUSIONS} - {"strategy.name"}
+    fields = {exclusion.field for exclusion in privacy_conflicts.EXCLUSIONS} - {"strategy.name"}
     if missing := sorted(field for field in fields if f"`{field}`" not in RESTRICTIONS):
         raise SystemExit(f"RESTRICTIONS in hack/algorithmdoc.py does not explain {', '.join(missing)}; add a row")
-    return RESTRICTIONS.format(fewest=strategies.LEAST_THRESHOLD, most=protection.MOST_MASKED)
+    return RESTRICTIONS.format(fewest=strategies.LEAST_THRESHOLD, most=privacy_conflicts.MOST_MASKED)
 
 
 def page() -> str:

@@ -7,7 +7,7 @@ from typing import Any
 
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 
 def make_context(**settings: Any) -> Context:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from umbel.manifest import strategies
 from umbel.manifest.checks import consistency, initial_evaluation, preparation, programs, roles, scripts
 from umbel.manifest.checks.compatibility import CONFLICTS, QUORUM_SILOS
-from umbel.manifest.checks.protection import EXCLUSIONS
+from umbel.manifest.checks.privacy_conflicts import EXCLUSIONS
 from umbel.manifest.fields.scalars import OBJECT
 from umbel.manifest.traits import Trait
 

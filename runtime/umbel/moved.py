@@ -77,7 +77,7 @@ MOVED = {
     **{f"umbel.wire.{name}": f"umbel.common.processes.{name}" for name in ("child", "forks", "orphans", "spawn")},
     # Merged into their only callers after 0.4.0.
     "umbel.analytics.describe.few_values": "umbel.analytics.exact.describe",
-    "umbel.client.upload_time": "umbel.client.task_transfers",
+    "umbel.client.upload_time": "umbel.client.work.task_transfers",
     "umbel.core.receipts": "umbel.core.coordinator",
     "umbel.frameworks.common.declared_data": "umbel.frameworks.common.examples",
     "umbel.frameworks.torch.dp_sgd.noise": "umbel.frameworks.torch.dp_sgd.training",
@@ -91,11 +91,11 @@ MOVED = {
     # Renamed after 0.5.0.
     "umbel.aggregation.member_noise": "umbel.aggregation.member_dp",
     "umbel.aggregation.words": "umbel.aggregation.fixed_point",
-    "umbel.client.link": "umbel.client.current_session",
+    "umbel.client.link": "umbel.client.connection.current_link",
     "umbel.client.ranks.meeting": "umbel.client.ranks.rendezvous",
-    "umbel.client.session": "umbel.client.reconnect_loop",
+    "umbel.client.session": "umbel.client.connection.member",
     "umbel.core.residual": "umbel.core.topk_error_feedback",
-    "umbel.core.silo_half": "umbel.core.client_algorithm",
+    "umbel.core.silo_half": "umbel.core.algorithm_silo",
     "umbel.core.silo_noise": "umbel.core.example_dp",
     "umbel.manifest.fields.whole": "umbel.manifest.fields.job",
     "umbel.manifest.notation": "umbel.manifest.yaml_io",

@@ -21,7 +21,7 @@ from journeys.table import SILOS, Journey
 from needs import linux_only
 from safetensors.numpy import save_file
 
-from umbel.client import own_metrics
+from umbel.client.reporting import own_metrics
 from umbel.common.trial_messages import TrialRequest
 from umbel.runner.trial import plan_alone
 from umbel.simulation.client_store import ClientStore

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from umbel.client.reconnect_loop import Timing
+from umbel.client.connection.member import Timing
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds.members import membership
 from umbel.runner import restarts as of_a_run

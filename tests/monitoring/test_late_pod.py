@@ -17,7 +17,7 @@ from umbel_cluster import charts
 from umbel_cluster.api import Api
 from unit.operator.tls_server import pair, serving
 
-from umbel.client.lateness import Lateness
+from umbel.client.reporting.lateness import Lateness
 from umbel_operator import health, kube
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.lateness import LatenessWatch, PodLogReader

@@ -98,17 +98,17 @@ def launch_children() -> None:
 
 
 def dial_soon() -> None:
-    from umbel.client import reconnect_loop
+    from umbel.client.connection import member
 
     if pause := os.environ.get("UMBEL_TEST_PAUSE"):
         seconds = float(pause)
-        reconnect_loop.Timing = functools.partial(  # type: ignore[assignment,misc]
-            reconnect_loop.Timing, first_retry=seconds, longest_retry=seconds, patience=seconds
+        member.Timing = functools.partial(  # type: ignore[assignment,misc]
+            member.Timing, first_retry=seconds, longest_retry=seconds, patience=seconds
         )
 
 
 def stall(mark: Path) -> None:
-    from umbel.client.transfer import Transfer
+    from umbel.client.work.transfer import Transfer
 
     frames = Transfer.frames
 

@@ -11,7 +11,7 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
-from umbel.client.files import write_tensors
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.wire import pki
 
 from .harness import APP, Control, Processes, Run, manifest, wait_for

@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 
 import umbel
-from umbel.client.messages import hello
-from umbel.client.protection import Protection
+from umbel.client.connection.messages import hello
+from umbel.client.privacy.protection import Protection
 from umbel.client.usercode.requests import ClientSetup
 from umbel.job import load, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile

@@ -10,7 +10,7 @@ import commands
 import pytest
 import site_clients
 
-from umbel.client import own_metrics
+from umbel.client.reporting import own_metrics
 from umbel.common import silo_rows
 
 pytestmark = pytest.mark.process

@@ -16,11 +16,11 @@ import pytest
 from commands import umbel as command
 from safetensors.numpy import load_file
 
-from umbel.client import notices
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.loader import load
+from umbel.client.reporting import notices
 from umbel.client.scripts.start import SharedModel
-from umbel.client.state import ClientFiles
+from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import DeclinedReply, TaskRequest, TrainingReply
 from umbel.core.task_batch import JoinedJob

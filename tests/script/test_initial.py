@@ -53,7 +53,7 @@ def study(tmp_path: Path) -> Study:
 
 def test_a_refusal_ends_with_its_own_remedy(tmp_path: Path) -> None:
     study = Study(tmp_path, [0])
-    lines = ["from umbel import script", "assert script._run._silo.reads_sample", "script.attach({})"]
+    lines = ["from umbel import script", "assert script._run._client.reads_sample", "script.attach({})"]
     (study.folder / "train.py").write_text("\n".join(lines))
     with pytest.raises(umbel.UmbelError, match="give it the Trainer") as refused:
         study.run("train.py", "{data}")

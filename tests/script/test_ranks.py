@@ -19,9 +19,9 @@ import pytest
 from commands import umbel as command
 from safetensors.numpy import load_file
 
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import LoopReached, ModelDescription, Nothing, RankPlace, ScriptTask, Validated
-from umbel.script.silo_link import SiloLink
 
 from .study import Study
 
@@ -82,7 +82,7 @@ def test_at_a_deadline_a_trainers_ranks_stop_after_the_same_step(tmp_path: Path,
 
 
 @pytest.fixture
-def link() -> Iterator[SiloLink]:
+def link() -> Iterator[ClientLink]:
     """That of rank 1."""
     from umbel.script.ranks import RankLink
 
@@ -134,7 +134,7 @@ def first_rank_says(call: str, examples_or_stopped: float, loss: float = 0) -> A
     return mock.patch("torch.distributed.all_gather", lambda rows, own, group: rows[0].copy_(own.new_tensor(values)))
 
 
-def test_a_script_that_does_not_use_the_ranks_is_refused(link: SiloLink) -> None:
+def test_a_script_that_does_not_use_the_ranks_is_refused(link: ClientLink) -> None:
     with pytest.raises(ScriptError, match="the silo has 2 ranks, but the script does not use them"):
         link.answer(REACHED)
 
@@ -142,10 +142,10 @@ def test_a_script_that_does_not_use_the_ranks_is_refused(link: SiloLink) -> None
 def test_a_script_that_has_started_other_ranks_is_refused(group: None) -> None:
     ours, theirs = Pipe()
     with ours, theirs, pytest.raises(ScriptError, match="has started other ranks"):
-        SiloLink(theirs).answer(REACHED)
+        ClientLink(theirs).answer(REACHED)
 
 
-def test_ranks_stop_together_and_have_to_report_the_same(link: SiloLink, group: None) -> None:
+def test_ranks_stop_together_and_have_to_report_the_same(link: ClientLink, group: None) -> None:
     link.task = ScriptTask("evaluate", metrics=["loss"])
     for stopped in (False, True):
         with first_rank_says("STEPS", stopped):

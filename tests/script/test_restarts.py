@@ -13,7 +13,7 @@ import pytest
 from umbel.client.scripts import checkpoints
 from umbel.script.checkpoint import TENSORS
 from umbel.sdk.api import Done, ScriptFailed
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 from .study import Study
 from .test_tasks import Alone, Steps

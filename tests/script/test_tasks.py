@@ -14,7 +14,7 @@ from umbel.client.loader import load
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.api import Done
 from umbel.sdk.context import Context, Dataset, call_of
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.layout import Layout
 
 from .study import Study

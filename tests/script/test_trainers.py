@@ -35,7 +35,7 @@ class Killed(BaseException):
 
 
 class PlayedSilo:
-    """A `SiloLink` to a job with only this silo. Each round is committed and evaluated.
+    """A `ClientLink` to a job with only this silo. Each round is committed and evaluated.
 
     Args:
         published: The pooled loss of each round. Without it, that is the silo's own.

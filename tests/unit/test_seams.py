@@ -21,13 +21,13 @@ MAY_NAME_STRATEGIES = {
 }
 MAY_ASK_FOR_MASKS = {
     "secure_aggregation/server_side.py": "decides for the server and the simulation",
-    "client/protection.py": "decides for the silo, and compares the server's job with the approved terms",
-    "client/masked_tasks.py": "the silo's secure implementation",
+    "client/privacy/protection.py": "decides for the silo, and compares the server's job with the approved terms",
+    "client/privacy/masked_tasks.py": "the silo's secure implementation",
     "programs/answering_member.py": "compares the server's program with the approved terms",
-    "core/protection.py": "validates the model and the strategy, which the manifest cannot know",
+    "core/strategy_checks.py": "validates the model and the strategy, which the manifest cannot know",
     "core/columns.py": "compares ranks in place of the names of columns, which would bypass the masks",
     "privacy/terms.py": "copies the setting into the terms",
-    "client/task_transfers.py": "sends an update's masked bytes in place of the plain ones",
+    "client/work/task_transfers.py": "sends an update's masked bytes in place of the plain ones",
     "rounds/state.py": "the round engine is told whether a sum has to be unmasked",
     "rounds/transitions.py": "the round engine waits for the unmasking",
     "core/questions/engine.py": "the engine of a program is told the same",

@@ -20,7 +20,7 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel.client.training_member import TrainingMember
+from umbel.client.connection.training_member import TrainingMember
 from umbel.common import exit_codes
 from umbel.server import app  # the whole process except for its hardening
 from umbel.server.options import Options

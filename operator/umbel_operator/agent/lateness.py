@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from umbel.client.lateness import MissedDeadlines, parse_lateness, read_lateness
+from umbel.client.reporting.lateness import MissedDeadlines, parse_lateness, read_lateness
 from umbel_operator import kube, logs
 from umbel_operator.agent.backends.local.directory import STATE, StateDirectory
 from umbel_operator.agent.federatedclient import CLIENT, SILO

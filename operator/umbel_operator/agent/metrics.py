@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, disable_created_metrics, generate_latest
 
-from umbel.client.lateness import EVALUATION, TRAINING, MissedDeadlines
+from umbel.client.reporting.lateness import EVALUATION, TRAINING, MissedDeadlines
 from umbel_operator.agent import policy
 
 STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from umbel.client import progress
+from umbel.client.reporting import progress
 from umbel.errors import CliError
 from umbel.report.units import as_duration, short
 
@@ -35,7 +35,7 @@ def set_up_logging(log_file: Path | None) -> None:
 
 
 class ProgressLines(logging.Handler):
-    """Prints the events of `umbel.client.progress`."""
+    """Prints the events of `umbel.client.reporting.progress`."""
 
     def __init__(self, log_file: Path) -> None:
         super().__init__()

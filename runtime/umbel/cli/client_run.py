@@ -14,21 +14,22 @@ from typing import Any, NamedTuple
 import click
 
 from umbel.cli.stopping import ignore_term, until_stopped
-from umbel.client import already_ended, ending, fence, giving_up
-from umbel.client.code_check import CodeCheck
+from umbel.client.connection import already_ended, fence, giving_up
+from umbel.client.connection.code_check import CodeCheck
+from umbel.client.connection.member import NotApproved, RefusedError
+from umbel.client.connection.training_member import TrainingMember
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import workdir
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
 from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
-from umbel.client.reconnect_loop import NotApproved, RefusedError
-from umbel.client.training_member import TrainingMember
+from umbel.client.reporting import ending
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
-from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
+from umbel.client.usercode.user_code import UserCode
 from umbel.common import exit_codes
 from umbel.common.failure import MEMORY, POLICY, Failure
 from umbel.common.script_command import ScriptCommand

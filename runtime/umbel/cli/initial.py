@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from umbel.cli.options import OUT
-from umbel.client.files import write_tensors
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.job import load, resolve

@@ -13,13 +13,13 @@ from rich.console import Console
 
 from umbel.cli.dry_run import annotate, comment, render_plan
 from umbel.cli.programs import print_result
-from umbel.client.notices import NEW_PROCESS
+from umbel.client.reporting.notices import NEW_PROCESS
 from umbel.client.scripts.process import LOG
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.checks.defaults import describe_defaults
-from umbel.manifest.checks.protection import MEMBER
+from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.checks.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import records

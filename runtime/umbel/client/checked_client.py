@@ -15,18 +15,19 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from umbel.client import initial, notices, own_metrics, sent_rounds
+from umbel.client import initial
 from umbel.client.environment import breakpoints
-from umbel.client.notices import Notices
 from umbel.client.ranks.place import ALONE, Place
+from umbel.client.reporting import notices, own_metrics, sent_rounds
+from umbel.client.reporting.notices import Notices
 from umbel.client.scripts.client import ScriptClient
-from umbel.client.state import ClientFiles
+from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.common.failure import CODE, DATA, Failure
 from umbel.common.script_command import ScriptCommand
 from umbel.core import example_dp
-from umbel.core.caller import Unfinished, UserTaskWorker
+from umbel.core.caller import Caller, Unfinished
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
@@ -38,7 +39,7 @@ from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, Dataset, changed, overwrite
 from umbel.sdk.data_names import file_metadata
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.frozen import difference
 from umbel.tensors.layout import matches
 
@@ -76,7 +77,7 @@ class SiloInfo:
     client: str = ""
 
 
-class CheckedClient(UserTaskWorker):
+class CheckedClient(Caller):
     """The user's client in a real silo, with the checks of what it returns.
 
     If a client has several ranks, each has a `CheckedClient`, but only the first has ``files``. Raises AppError if the

@@ -23,9 +23,9 @@ import numpy as np
 
 from umbel.client.environment import workdir
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
-from umbel.client.files import write_tensors
 from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.client.usercode import shared_imports
 from umbel.common import exit_codes
 from umbel.common.failure import exception_text
@@ -39,7 +39,7 @@ from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuita
 from umbel.sdk.arrays import as_array
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, Array, is_float, matches
@@ -145,11 +145,11 @@ def check_job(
     zeros = fields.pop("zeros", None)
     evaluates_initial = fields.pop("evaluates_initial", False)
     pulls = strategies.has(name, Trait.PERSONAL_MODEL) and fields["strategy_parameters"].get("lambda")
-    terms = GradientTerms(
+    additions = GradientAdditions(
         anchor={} if pulls else None, correction={} if strategies.has(name, Trait.PLAIN_SGD) else None
     )
     single = strategies.has(name, Trait.SINGLE_UPDATES)
-    call = Call(gradient_terms=terms, local_parameters=local, single_updates=single)
+    call = Call(gradient_additions=additions, local_parameters=local, single_updates=single)
     job = changed(Context(config=config, seed=seed, **fields), call)
     try:
         app.check_job(job)

@@ -7,7 +7,7 @@ which explains the mistake where it happens.
 It promises the user's code a fresh working copy of the model, and random seeds that depend only on the job, the round
 and the silo. It promises the rest of Umbel that a result has the model's layout and only finite weights.
 
-A real silo and a simulation each have a subclass of `UserTaskWorker`. It says where the client object, its context and
+A real silo and a simulation each have a subclass of `Caller`. It says where the client object, its context and
 its time come from, and who is told about a fault.
 """
 
@@ -33,9 +33,9 @@ from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Upd
 from umbel.sdk.call import Call
 from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context, call_of
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import Seeds, seed_each, seeds_of
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 TRAINING_LOSS = "training_loss"  # the scalar's name in the protocol
 # What a remark is about.
@@ -64,7 +64,7 @@ class Unfinished(ReturnError):
     """The time ran out, and the finished steps cannot be sent. The user's code is not at fault."""
 
 
-class UserTaskWorker(ABC):
+class Caller(ABC):
     """The one place that calls the methods of the user's client, and checks their results.
 
     ``working`` is a buffer for the model that the user's code gets. ``follows`` is true at a client's further ranks,
@@ -126,12 +126,14 @@ class UserTaskWorker(ABC):
         app = self.client(silo)
         if batch.personal and (share <= 0 or counter.stop_here()):
             raise Unfinished(NO_STEP_IN_TIME)
-        terms = GradientTerms(self._views(batch.anchor, index), self._views(batch.correction, index), batch.plain_rate)
-        parameters, context = self.make_arguments(batch, index, counter, terms)
+        additions = GradientAdditions(
+            self._views(batch.anchor, index), self._views(batch.correction, index), batch.plain_rate
+        )
+        parameters, context = self.make_arguments(batch, index, counter, additions)
         if batch.after_step is not None:
             # A torch adapter calls the first with its module's tensors, and `ctx.steps` calls the second.
-            terms.after_step = partial(batch.after_step, index)
-            counter.after_step = partial(terms.after_step, parameters)
+            additions.after_step = partial(batch.after_step, index)
+            counter.after_step = partial(additions.after_step, parameters)
         seed_each(*seeds)
         try:
             update = app.fit(parameters, context)
@@ -153,8 +155,8 @@ class UserTaskWorker(ABC):
                 self._copy.take(update, silo_state.private(batch.state(index)))
         trained.done[index] = counter.done
         trained.planned[index] = counter.planned
-        if terms.correction and not trained.gradients[index]:
-            trained.uncorrected[index] = terms.uncorrected
+        if additions.correction and not trained.gradients[index]:
+            trained.uncorrected[index] = additions.uncorrected
         notes = collect_notes(counter)
         if notes is not None:
             trained.notes[index] = notes
@@ -189,10 +191,10 @@ class UserTaskWorker(ABC):
         if update.gradients:
             if not old_private.keys().isdisjoint(update.parameters):
                 self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)
-            if call.gradient_terms.needed and not call.gradient_terms.used:
+            if call.gradient_additions.needed and not call.gradient_additions.used:
                 self._add_gradient_terms(batch, index)
         else:
-            self.require_used(call.gradient_terms, "fit")
+            self.require_used(call.gradient_additions, "fit")
             if proximal_notice.is_ignored(context.strategy_parameters):
                 self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
 
@@ -221,8 +223,8 @@ class UserTaskWorker(ABC):
             gradient += batch.parameters["mu"] * distance
         put_vector(layout, self.working, gradient)
 
-    def require_used(self, terms: GradientTerms, method: str) -> None:
-        if terms.needed and not terms.used:
+    def require_used(self, additions: GradientAdditions, method: str) -> None:
+        if additions.needed and not additions.used:
             remedy = "create umbel.Proximal there, and add its `gradient` to yours"
             raise Unsuitable(f"`{method}` ignores what {self.job.algorithm} adds to the gradients; {remedy}")
 
@@ -275,14 +277,14 @@ class UserTaskWorker(ABC):
         return Measurement(examples, metrics, columns=counter.report.columns)
 
     def make_arguments(
-        self, batch: TaskBatch, index: int, counter: StepCounter, terms: GradientTerms | None = None
+        self, batch: TaskBatch, index: int, counter: StepCounter, additions: GradientAdditions | None = None
     ) -> tuple[dict[str, Any], Context]:
         """Returns ``parameters`` and ``ctx`` for a call of the user's code. This resets the working copy."""
         state = batch.state(index)
         self._copy.model = row(batch.model, index)
         job = self.job
         silo = batch.silos[index]
-        call = Call(counter, terms or GradientTerms(), job.local_parameters, job=job, published=self.published)
+        call = Call(counter, additions or GradientAdditions(), job.local_parameters, job=job, published=self.published)
         if job.weight or job.weights or job.single_updates:
             call.weight = job.weights.get(silo, job.weight)
             call.single_updates = job.single_updates

@@ -29,7 +29,7 @@ from umbel.aggregation.spooled_sum import SpooledUpdate, examine_spooled
 from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import query_of, strategy_of
 from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
-from umbel.core import protection
+from umbel.core import strategy_checks
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
@@ -93,7 +93,7 @@ class GlobalModel:
     ) -> None:
         self.strategy = strategy_of(job)
         self.simulated = simulated
-        protection.check(job, self.strategy, down)
+        strategy_checks.check(job, self.strategy, down)
         self.weights = job.spec.strategy.weights
         terms = noise_of(job)
         self.noise = Noise(terms, job.spec.seed if simulated else None) if terms else None

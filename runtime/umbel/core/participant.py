@@ -2,7 +2,7 @@
 
 A simulation is only useful if it computes what the real job would. So there is one implementation of what a silo does,
 and it works on batches. A real silo is a batch of one client, and a simulation passes many virtual clients at once.
-What differs between the two, such as the clock and where an error is reported, is in the `UserTaskWorker` that the
+What differs between the two, such as the clock and where an error is reported, is in the `Caller` that the
 participant is given.
 
 The participant runs the algorithm's client-side logic, if there is any, and has the caller call the user's code. It
@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from umbel.core.caller import TRAINING_LOSS, UserTaskWorker
+from umbel.core.caller import TRAINING_LOSS, Caller
 from umbel.core.int4_update import Int4Updates
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.api import Unsuitable
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 
@@ -37,7 +37,7 @@ class Participant:
     ``reply`` is a real silo's memory for a whole reply. Raises StrategyError if the job's algorithm is unknown.
     """
 
-    def __init__(self, caller: UserTaskWorker, reply: Bytes | None = None) -> None:
+    def __init__(self, caller: Caller, reply: Bytes | None = None) -> None:
         self.caller = caller
         job = caller.job
         self._job = job
@@ -70,7 +70,7 @@ class Participant:
         return trained if self._int4 is None else self._int4.encode(batch, trained)
 
     def _run_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
-        from umbel.core.client_algorithm import AlgorithmSilo
+        from umbel.core.algorithm_silo import AlgorithmSilo
 
         query = self._job.query
         replies = query.reply.rows(len(batch.silos)) if self._reply is None else self._reply[np.newaxis]
@@ -90,7 +90,7 @@ class Participant:
         """Returns the batch with each client's personal model in place of the global one, if the algorithm has such."""
         if self._algorithm is None:
             return batch
-        from umbel.core.client_algorithm import AlgorithmSilo
+        from umbel.core.algorithm_silo import AlgorithmSilo
 
         silo = AlgorithmSilo(self._algorithm, self.caller, self._difference, batch)
         return replace(batch, model=silo.get_personal_models())

@@ -97,9 +97,9 @@ class TaskBatch:
     ``buffer_values``. ``central`` means that the data are a simulation's test set, which belongs to no client.
 
     The participant sets the other fields for one call of `fit`. ``anchor``, ``correction`` and ``plain_rate`` are the
-    fields of `GradientTerms`, in the model's layout. ``personal`` means that a personal model is trained, for which the
-    time may be up already. ``after_step`` gets a client's row and its tensors, and returns whether it has written to
-    them.
+    fields of `GradientAdditions`, in the model's layout. ``personal`` means that a personal model is trained, for which
+    the time may be up already. ``after_step`` gets a client's row and its tensors, and returns whether it has written
+    to them.
     """
 
     model: Bytes

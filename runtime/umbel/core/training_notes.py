@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 
 class TrainingNotes(NamedTuple):

@@ -8,7 +8,7 @@ from dataclasses import replace
 from umbel.common.patience import patience_seconds
 from umbel.manifest import strategies
 from umbel.manifest.checks.consistency import check, released
-from umbel.manifest.checks.protection import MEMBER
+from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
 from umbel.manifest.fields.rounds import EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from umbel.client import notices
+from umbel.client.reporting import notices
 from umbel.client.usercode.process import CodeFault, Died, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
 from umbel.common.failure import CODE, Failure

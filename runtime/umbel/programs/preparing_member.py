@@ -7,11 +7,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from umbel.client import progress
-from umbel.client.current_session import Link
+from umbel.client.connection.current_link import Link
+from umbel.client.connection.messages import TRAINING_FEATURES
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.messages import TRAINING_FEATURES
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
+from umbel.client.reporting import progress
 from umbel.client.usercode.requests import ClientSetup
 from umbel.common.protocol_features import QUESTIONS
 from umbel.privacy.terms import PrivacyFile

@@ -114,11 +114,11 @@ class Engine:
 
     @property
     def least_quorum(self) -> int:
-        """The quorum below which no `TermsChanged` can go."""
+        """The quorum below which no `SettingsEdited` can go."""
         return self._state.settings.least_quorum
 
     def would_change(self, term: str, value: float) -> bool:
-        """Whether this value in a `TermsChanged` differs from the one in use."""
+        """Whether this value in a `SettingsEdited` differs from the one in use."""
         return self._state.settings.would_change(term, value)
 
     @property

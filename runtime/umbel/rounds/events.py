@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from umbel.common.values import value
 
-UNSET = -1.0  # in `TermsChanged`: the field is not in the manifest any more
+UNSET = -1.0  # in `SettingsEdited`: the field is not in the manifest any more
 
 
 @value
@@ -223,7 +223,7 @@ class StartingChanged:
 
 
 @value
-class TermsChanged:
+class SettingsEdited:
     """The event that fields of the manifest were edited while the job runs.
 
     ``values``: the new numbers, by the names in `umbel.manifest.changes.TERM_BOUNDS`. What is left out keeps its value.
@@ -287,10 +287,10 @@ Event = (
     | QueuedChanged
     | StartingChanged
     | PreflightChanged
-    | TermsChanged
+    | SettingsEdited
     | Suspended
     | Resumed
     | CannotContinue
     | Tick
 )
-Edit = TermsChanged | Suspended | Resumed
+Edit = SettingsEdited | Suspended | Resumed

@@ -55,7 +55,7 @@ def handle(state: State, event: ev.Event) -> None:
             _on_evaluated(state, event)
         case ev.CannotContinue():
             state.end = state.end or do.Finish("Failed", event.reason, event.message)
-        case ev.TermsChanged() | ev.Suspended() | ev.Resumed():
+        case ev.SettingsEdited() | ev.Suspended() | ev.Resumed():
             _apply_edit(state, event)
         case ev.Tick():
             pass

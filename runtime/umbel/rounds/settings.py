@@ -103,7 +103,7 @@ class RoundSettings:
     def edit(self, event: ev.Edit) -> bool:
         """Apply an edit. Returns whether it changed anything."""
         match event:
-            case ev.TermsChanged():
+            case ev.SettingsEdited():
                 values = {name: float(value) for name, value in event.values.items()}
             case ev.Suspended():
                 values = {"suspend": 1.0}

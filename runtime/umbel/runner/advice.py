@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from umbel.aggregation.departures import explain_once
-from umbel.client import notices
+from umbel.client.reporting import notices
 from umbel.job import FederatedJob
 from umbel.rounds import reasons
 from umbel.rounds.saved_state import UNCHANGED, WARNINGS

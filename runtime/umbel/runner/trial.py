@@ -33,7 +33,7 @@ from umbel.runner.planning.first_steps import BriefClients
 from umbel.runner.simulated.preparation import prepared
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
-from umbel.sdk.steps import TRIAL_STEPS, StepCounter
+from umbel.sdk.step_counter import TRIAL_STEPS, StepCounter
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.batched import BatchedClients
 from umbel.simulation.clients import ClientError

@@ -22,8 +22,8 @@ import numpy as np
 import xxhash
 
 from umbel.common import large_files
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
-from umbel.script.silo_link import SiloLink
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
 
@@ -109,7 +109,7 @@ class KeptObjects:
             raise ScriptError(f"`keep` holds what cannot be pickled: {error}; keep only its values") from None
 
     def saver(
-        self, position: LoopPosition, silo: SiloLink, folder: Path, *, may_link: bool = False
+        self, position: LoopPosition, client: ClientLink, folder: Path, *, may_link: bool = False
     ) -> Callable[[], None]:
         """Returns a function that writes the checkpoint. Nothing is copied, so call it before the script goes on.
 
@@ -117,11 +117,11 @@ class KeptObjects:
         """
         tensors = TensorWriter()
         pickles = self._pickle_states(tensors)
-        generators = silo.gather(default_generator_states())
+        generators = client.gather(default_generator_states())
         saved = {"position": tuple(position), "kinds": self._type_names, "pickles": pickles, "by_rank": generators}
 
         def save() -> None:
-            if silo.rank > 0:
+            if client.rank > 0:
                 return
             with writing(folder):
                 path = folder / TENSORS
@@ -150,17 +150,17 @@ class KeptObjects:
             return None
         return last_digest
 
-    def restore_containers(self, folder: Path, silo: SiloLink) -> LoopPosition:
+    def restore_containers(self, folder: Path, client: ClientLink) -> LoopPosition:
         """Fills the dicts and lists, which the script may read on its way to the position of the checkpoint."""
         saved = self._read(folder)
-        self._restore_objects(self._containers, saved, folder, silo)
+        self._restore_objects(self._containers, saved, folder, client)
         return LoopPosition(*saved["position"])
 
-    def restore(self, folder: Path, silo: SiloLink) -> None:
+    def restore(self, folder: Path, client: ClientLink) -> None:
         saved = self._read(folder)
-        self._restore_objects(self._order, saved, folder, silo)
+        self._restore_objects(self._order, saved, folder, client)
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
-        restore_default_generators(by_rank[silo.rank % len(by_rank)])  # the silo may have got more ranks
+        restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
 
     def _read(self, folder: Path) -> Any:
         with (folder / KEPT).open("rb") as file:
@@ -171,12 +171,12 @@ class KeptObjects:
             )
         return saved
 
-    def _restore_objects(self, indices: Sequence[int], saved: Any, folder: Path, silo: SiloLink) -> None:
+    def _restore_objects(self, indices: Sequence[int], saved: Any, folder: Path, client: ClientLink) -> None:
         states = saved.get("states")  # release 0.4.0 stored them here, with their tensors
         if states is None:
             states = {}
             with (folder / TENSORS).open("rb") as file:
-                unpickler = TensorUnpickler(saved["pickles"], file, silo.device if silo.ranks > 1 else None)
+                unpickler = TensorUnpickler(saved["pickles"], file, client.device if client.ranks > 1 else None)
                 for index in indices:
                     _free_state(self._keep[index])
                     unpickler.on_cpu = _copies_in_place(self._keep[index])

@@ -26,27 +26,27 @@ class EvaluatingRun(LoopRun):
         if self.started:
             raise ScriptError(SECOND_LOOP)
         self._start(weights_of(model), examples)
-        silo = self._silo
+        client = self._client
         length = length_of(items)
         numbered = enumerate(items, 1)
         number, item = next(numbered, (0, None))  # 0 if there are no items
         with self._in_loop():
-            while number and silo.task.kind == "evaluate":
+            while number and client.task.kind == "evaluate":
                 # With every=5, the model of round 3 belongs to item 15. A job without rounds evaluates a finished
                 # model as round 0, which belongs to the last item.
-                target = silo.task.round * every or length or 1
+                target = client.task.round * every or length or 1
                 # Advance to that item. If the items run out first, their last one is yielded again.
                 for later in itertools.islice(numbered, max(0, target - number)):
                     number, item = later
                 self._epoch = Epoch.TRAINING
                 yield item  # type: ignore[misc]  # it is None only if there are no items
                 self._decline_unless_reported()
-            if silo.task.kind == "finish":
+            if client.task.kind == "finish":
                 self._model.load()
 
     def _decline_unless_reported(self) -> None:
         if self._epoch is not Epoch.REPORTED:
-            self._silo.answer(Nothing())
+            self._client.answer(Nothing())
 
     def steps(self, loader: Iterable[T]) -> Iterator[T]:
         self._require_loop("steps")
@@ -56,7 +56,7 @@ class EvaluatingRun(LoopRun):
         if self._has_left_loop():
             self._stage = Stage.CLOSED
             # The others' closing round has changed nothing if its model is the one that was validated last.
-            self._closed_unchanged = self._silo.task.kind == "evaluate" and self._model.has_loaded_task_model()
+            self._closed_unchanged = self._client.task.kind == "evaluate" and self._model.has_loaded_task_model()
         else:
             self._require_loop("exchange")
         self._epoch = Epoch.EXCHANGED
@@ -65,8 +65,8 @@ class EvaluatingRun(LoopRun):
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
         """Answers only one task. The next evaluation is that of another model, which the next item validates."""
-        if self._silo.task.kind == "evaluate":
-            self._silo.answer(answer)
+        if self._client.task.kind == "evaluate":
+            self._client.answer(answer)
 
     def end(self) -> None:
-        self._silo.send(Nothing(ended=True))
+        self._client.send(Nothing(ended=True))

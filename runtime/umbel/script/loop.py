@@ -24,10 +24,10 @@ from typing import Any, NamedTuple, TypeVar
 
 from umbel.privacy import opacus
 from umbel.script.checkpoint import KeptObjects, LoopPosition, NotSaved, new_folder
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Checkpoint
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
-from umbel.script.silo_link import SiloLink
 from umbel.script.weights import TreeWeights, Weights
 from umbel.sdk.loaders import length_of
 
@@ -55,8 +55,8 @@ class PendingRestore(NamedTuple):
 class LoopRun(ScriptRun):
     """The `ScriptRun` of `umbel.script.rounds`."""
 
-    def __init__(self, silo: SiloLink) -> None:
-        super().__init__(silo)
+    def __init__(self, client: ClientLink) -> None:
+        super().__init__(client)
         self._item = -1  # the index of the current one
         self._last_of_round = -1  # the index of the item that ends the latest round
         self._length = math.inf
@@ -74,8 +74,8 @@ class LoopRun(ScriptRun):
         self._length = length_of(items) or math.inf
         self._warn_if_too_few_rounds(every)
         numbered = enumerate(items)
-        if self._silo.task.saved:
-            self._resume(self._silo.task.saved, numbered)
+        if self._client.task.saved:
+            self._resume(self._client.task.saved, numbered)
         with self._in_loop():
             if not self._closed_before_restart:
                 yield from self._run_items(numbered, every)
@@ -128,7 +128,7 @@ class LoopRun(ScriptRun):
             current.done += 1
             if self._pending_restore and self._pending_restore.in_steps:
                 self._restore_if_pending()
-            time_is_up = current.work is Work.COUNTS and (current.done >= allowed or self._silo.is_stopped())
+            time_is_up = current.work is Work.COUNTS and (current.done >= allowed or self._client.is_stopped())
             # After the last step there is no need to pause, since `exchange` is about to send a full update.
             if time_is_up and current.done != current.planned:
                 self._pause(current)
@@ -157,63 +157,63 @@ class LoopRun(ScriptRun):
         is_second_call = self._stage is Stage.IN_LOOP and self._epoch is not Epoch.TRAINING
         return self._stage is Stage.AFTER_LOOP or (is_second_call and bool(self.closes_by))
 
-    def hand_over(self) -> SiloLink:
+    def hand_over(self) -> ClientLink:
         if self.started:
             raise ScriptError("`attach` is called after the training has begun; a script has one loop or one trainer")
-        return self._silo
+        return self._client
 
     def _warn_if_too_few_rounds(self, every: int) -> None:
-        if math.isinf(self._length) or self._silo.task.kind == "finish":
+        if math.isinf(self._length) or self._client.task.kind == "finish":
             return
         needed = math.ceil(self._length / every)
         closing = ""
         if self.closes_by:
             needed += 1
             closing = " with its closing round"
-        cap = self._silo.task.rounds
+        cap = self._client.task.rounds
         if 0 < cap < needed:
-            self._silo.remark("low cap", LOW_CAP.format(needed, closing, cap))
+            self._client.remark("low cap", LOW_CAP.format(needed, closing, cap))
 
     # ---- checkpoints
 
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
-        folder = new_folder(self._silo.checkpoints)
+        folder = new_folder(self._client.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
         has_next_round = self._last_of_round + 1 < self._length < math.inf and current.number != self._total_rounds
         # If the exchange comes after the body's end, nothing of this round is left. One checkpoint then serves for both
         # the update and the top of the next round.
         at_top = self._body_has_ended and has_next_round and not position.closing
         self._top_checkpoint = folder if at_top else None
-        return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._silo, folder)
+        return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._client, folder)
 
     def _save_top(self) -> None:
         """Saves the state between two rounds. That is before the next item is taken, which may draw random numbers."""
         # The silo removes unknown folders between two tasks, so wait for the next training before writing one.
-        if self._last_of_round + 1 < self._length and self._await_training() and self._silo.task.wants_top:
+        if self._last_of_round + 1 < self._length and self._await_training() and self._client.task.wants_top:
             position = LoopPosition(self._item, self._last_of_round, length=self._length)
-            folder = new_folder(self._silo.checkpoints)
+            folder = new_folder(self._client.checkpoints)
             with contextlib.suppress(NotSaved):  # the checkpoint of the last update is enough for a restart
-                self._kept.saver(position, self._silo, folder, may_link=True)()
+                self._kept.saver(position, self._client, folder, may_link=True)()
                 self._top_checkpoint = folder
 
     def _resume(self, saved: Checkpoint, numbered: Iterator[tuple[int, T]]) -> None:
         """Skips the items before the checkpoint. Restores it now, or once the script has reached its position."""
         checkpoint = saved.folder
-        position = self._kept.restore_containers(checkpoint, self._silo)
+        position = self._kept.restore_containers(checkpoint, self._client)
         if self._length < position.length:
             raise ScriptError(FEWER_ITEMS)
         self._notice("resumed")
         if position.closing:
             self._closed_before_restart = True
-            self._kept.restore(checkpoint, self._silo)
+            self._kept.restore(checkpoint, self._client)
             return
         self._last_of_round = position.last
         next_item = position.item + 1 if saved.at_top else position.item
         for _ in itertools.islice(numbered, next_item):
             pass
         if saved.at_top:
-            self._kept.restore(checkpoint, self._silo)
+            self._kept.restore(checkpoint, self._client)
         else:
             # The item's round is committed, so the script only passes through it, and nothing is sent.
             self._pending_restore = PendingRestore(checkpoint, position.paused)
@@ -225,7 +225,7 @@ class LoopRun(ScriptRun):
 
     def _restore_if_pending(self) -> None:
         if self._pending_restore:
-            self._kept.restore(self._pending_restore.checkpoint, self._silo)
+            self._kept.restore(self._pending_restore.checkpoint, self._client)
             self._pending_restore = None
 
 

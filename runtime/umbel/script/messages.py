@@ -1,6 +1,6 @@
 """The messages between a script's process and its silo's client process. `umbel.script.run` explains their order.
 
-The silo sends a task, and the script runs until it can answer it. In a real silo, the weights are in memory that both
+The client sends a task, and the script runs until it can answer it. In a real silo, the weights are in memory that both
 processes share. Other tensors, and those of a simulation, are sent one at a time. Messages are pickled: both processes
 run the job's own code, as the same user.
 """
@@ -14,8 +14,8 @@ from typing import Literal, NamedTuple
 
 from umbel.sdk.reported_metrics import Remark
 
-STOP = "stop"  # from the silo: the round is about to close
-# From the script: requests for tensors. The silo sends them one at a time, and then None.
+STOP = "stop"  # from the client: the round is about to close
+# From the script: requests for tensors. The client sends them one at a time, and then None.
 MODEL = "model"
 CORRECTION = "correction"  # what an algorithm such as SCAFFOLD adds to each gradient
 SAVED = "saved"  # from the script, after `Trained`: the checkpoint is written
@@ -37,7 +37,7 @@ class Checkpoint(NamedTuple):
 
 @dataclass(frozen=True)
 class ScriptTask:
-    """What the silo wants next.
+    """What the client wants next.
 
     Attributes:
         rounds: spec.rounds.total, or 0 if it is unknown.
@@ -53,7 +53,7 @@ class ScriptTask:
         watched: The strategy changes the gradients, or counts the optimizer's steps.
         needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
-        wants_top: The silo has a use for `TopReached`.
+        wants_top: The client has a use for `TopReached`.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]

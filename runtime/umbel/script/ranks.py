@@ -18,9 +18,9 @@ import torch
 import torch.distributed as dist
 
 from umbel.frameworks.torch.parallel.group import listen_on_loopback
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Answer, LoopReached, Nothing, RankPlace, Trained, Validated
-from umbel.script.silo_link import SiloLink
 from umbel.sdk.device import visible_gpus
 
 T = TypeVar("T")
@@ -68,8 +68,8 @@ def find_node(place: RankPlace, gpus: int, environment: Mapping[str, str]) -> tu
     return place.rank // ranks_on_node, ranks_on_node
 
 
-class RankLink(SiloLink):
-    """A `SiloLink` whose methods all ranks have to call in the same order. It sets the variables of torchrun."""
+class RankLink(ClientLink):
+    """A `ClientLink` whose methods all ranks have to call in the same order. It sets the variables of torchrun."""
 
     def __init__(self, connection: Connection, place: RankPlace) -> None:
         super().__init__(connection)

@@ -1,4 +1,4 @@
-"""One run of a script in a job: turns the script's calls into answers to its silo's tasks.
+"""One run of a script in a job: turns the script's calls into answers to its client's tasks.
 
 The script always holds one task, and runs until it can answer it. It then waits for the next one, at one of four
 places: at the top of a round, between two steps at a deadline, in `exchange`, or in `report`. If an attempt is
@@ -13,7 +13,7 @@ A round, with the task that the script holds meanwhile:
     train r + 1   this task brings the pooled metrics, which `report` returns
 
 The closing round is one more exchange after the loop, without a training. It averages what the scripts have loaded
-since, such as their best weights. "The silo" is the client's process, which talks to the server for the script.
+since, such as their best weights. The client is the script's parent process, and gets the tasks from the server.
 
 `ScriptRun` has what all scripts share. Its subclasses drive it: `LoopRun` from the script's own loop, `TrainerRun`
 from a trainer's callbacks, and `EvaluatingRun` in a test silo.
@@ -34,9 +34,9 @@ from typing import Any, TypeVar
 import numpy as np
 
 from umbel.errors import place_in
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
-from umbel.script.silo_link import SiloLink
 from umbel.script.weights import Weights
 from umbel.sdk.pooled import Pooled
 from umbel.tensors import frozen
@@ -129,16 +129,16 @@ class ScriptRound:
 class ScriptModel:
     """The script's weights, and which of the job's models was last written into them."""
 
-    def __init__(self, weights: Weights, silo: SiloLink) -> None:
+    def __init__(self, weights: Weights, client: ClientLink) -> None:
         self.weights = weights
-        self._silo = silo
+        self._client = client
         self._task_digest = b""
         self._loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
 
     def load(self) -> None:
         """Writes the task's model into the weights."""
-        self.weights.set(self._silo.fetch(MODEL))
-        self._task_digest = self._silo.task.digest
+        self.weights.set(self._client.fetch(MODEL))
+        self._task_digest = self._client.task.digest
         self._loaded_digest = self.weights.digest()
 
     def was_loaded(self) -> bool:
@@ -146,12 +146,12 @@ class ScriptModel:
 
     def has_loaded_task_model(self) -> bool:
         """Whether the last `load` was of the current task's model. The script may have changed the weights since."""
-        return self._task_digest == self._silo.task.digest
+        return self._task_digest == self._client.task.digest
 
     def differs_in_parameters(self) -> bool:
         """Whether a weight is not the task's. Buffers do not count, since a forward pass alone changes them."""
-        differs = False  # the silo sends all tensors, so none may be left unread
-        for name, received in self._silo.fetch(MODEL):
+        differs = False  # the client sends all tensors, so none may be left unread
+        for name, received in self._client.fetch(MODEL):
             if name not in self.weights.description.buffers:
                 ((_, array),) = self.weights.get([name])
                 differs |= not np.array_equal(array, received.astype(array.dtype))
@@ -166,17 +166,17 @@ class ScriptRun(ABC):
     """The rounds of one script. `rounds`, `steps`, `exchange` and `report` are the functions of `umbel.script`.
 
     Attributes:
-        started: The silo knows the script's model and its number of examples.
+        started: The client knows the script's model and its number of examples.
         closes_by: The call or setting that will need a closing round, such as "load_best_model_at_end", if that is
             known in advance.
     """
 
     _model: ScriptModel  # once it has started
 
-    def __init__(self, silo: SiloLink) -> None:
+    def __init__(self, client: ClientLink) -> None:
         self.started = False
         self.closes_by = ""
-        self._silo = silo
+        self._client = client
         self._stage = Stage.BEFORE_LOOP
         self._epoch = Epoch.TRAINING
         self._round: ScriptRound | None = None
@@ -196,7 +196,7 @@ class ScriptRun(ABC):
     def exchange(self, metrics: Mapping[str, Any]) -> bool: ...
 
     @abstractmethod
-    def hand_over(self) -> SiloLink:
+    def hand_over(self) -> ClientLink:
         """Returns the link, for the run of a trainer that takes this one's place."""
 
     @abstractmethod
@@ -206,16 +206,16 @@ class ScriptRun(ABC):
     # ---- the start and the end
 
     def _start(self, weights: Weights, examples: int, *, has_trainer: bool = False) -> None:
-        """Describes the model to the silo, and waits for the first task of the job."""
-        silo = self._silo
+        """Describes the model to the client, and waits for the first task of the job."""
+        client = self._client
         self.started = True
-        self._model = ScriptModel(weights, silo)
+        self._model = ScriptModel(weights, client)
         description = weights.description
         digests = {name: frozen.digest(array) for name, array in weights.get(description.frozen)}
-        silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
+        client.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
         # The job's initial model comes from a run of the script too, which is asked for its weights here.
-        while silo.task.kind == "initial":
-            silo.answer(Nothing(), weights.get(silo.task.names or description.shapes))
+        while client.task.kind == "initial":
+            client.answer(Nothing(), weights.get(client.task.names or description.shapes))
 
     @contextlib.contextmanager
     def _in_loop(self) -> Iterator[None]:
@@ -228,19 +228,19 @@ class ScriptRun(ABC):
                 self._stage = Stage.AFTER_LOOP
 
     def end(self) -> None:
-        """Tells the silo that the script has ended, with a notice if its last change of the weights was not sent."""
+        """Tells the client that the script has ended, with a notice if its last change of the weights was not sent."""
         with contextlib.suppress(ScriptError):  # it may have taken the model apart
             if self._model.has_changed():
-                closed_too_late = self._stage is Stage.CLOSED and self._silo.task.kind == "finish"
+                closed_too_late = self._stage is Stage.CLOSED and self._client.task.kind == "finish"
                 self._notice("not closed" if closed_too_late else "unsent")
-        self._silo.send(Nothing(ended=True))
+        self._client.send(Nothing(ended=True))
 
     # ---- the top of a round
 
     def _begin_round(self) -> ScriptRound | None:
         """Waits for a training, and loads its model. Returns None if the job has ended."""
         has_training = self._await_training()
-        task = self._silo.task
+        task = self._client.task
         if self.closes_by and not task.plain_mean:
             raise ScriptError(NO_CLOSING.format(self.closes_by))
         if not self._model.has_loaded_task_model():
@@ -250,27 +250,27 @@ class ScriptRun(ABC):
             return None
         self._total_rounds = task.rounds
         if task.watched:
-            self._model.weights.watch(task, self._silo.fetch(CORRECTION), self._optimizer_hooks)
+            self._model.weights.watch(task, self._client.fetch(CORRECTION), self._optimizer_hooks)
         return ScriptRound(Work.COUNTS, task.round, task.watched)
 
     def _offer_top(self, folder: Path) -> None:
-        """Tells the silo that a restart can begin with this round."""
+        """Tells the client that a restart can begin with this round."""
         # A restart loads the global model, so it would lose what the script has done to it since its exchange.
-        if self._silo.task.wants_top and not self._model.has_changed():
-            self._silo.send(TopReached(folder))
+        if self._client.task.wants_top and not self._model.has_changed():
+            self._client.send(TopReached(folder))
 
     def _await_training(self) -> bool:
         """Declines the evaluations that the script has not made. Returns False if the job has ended."""
-        while self._silo.task.kind == "evaluate":
-            self._silo.answer(Nothing())
-        return self._silo.task.kind != "finish"
+        while self._client.task.kind == "evaluate":
+            self._client.answer(Nothing())
+        return self._client.task.kind != "finish"
 
     def _replace_weights(self) -> None:
         """Loads the task's model, with a notice if that overwrites weights that the script may rely on."""
         model = self._model
         if model.has_changed():
             self._notice("overwritten")
-        if model.was_loaded() or self._silo.task.round != 1:
+        if model.was_loaded() or self._client.task.round != 1:
             model.load()
             return
         # This is the start of round 1. The script may already have copied its own initial weights, as into an EMA.
@@ -284,7 +284,7 @@ class ScriptRun(ABC):
 
     def _allowed_steps(self, current: ScriptRound) -> float:
         """Returns the step after which the task wants an answer. If it is infinite, a deadline may still come."""
-        task = self._silo.task
+        task = self._client.task
         allowed = task.most_steps or math.inf
         # A simulated deadline: with 8 planned steps and time for a quarter, each attempt gets 2 more.
         if current.planned and task.share < 1:
@@ -295,7 +295,7 @@ class ScriptRun(ABC):
         """Sends the work so far. Unless the round is attempted again, the rest of its steps is skipped."""
         while self._send_update(current, {}, paused=True):
             # Under secure aggregation, a sum that was unmasked may be repeated only with the same steps.
-            wants_same_update = 0 < self._silo.task.most_steps <= current.sent
+            wants_same_update = 0 < self._client.task.most_steps <= current.sent
             if not wants_same_update:
                 current.done_earlier = current.done
                 return
@@ -320,17 +320,17 @@ class ScriptRun(ABC):
             self._model.load()
         elif self._round:  # the script has left its loop in the middle of a round
             self._end_round(self._round, metrics)
-        elif not self._silo.task.plain_mean:
+        elif not self._client.task.plain_mean:
             # It is refused even if the job has ended, so that a trial of few rounds finds the mistake.
             raise ScriptError(NO_CLOSING.format("`exchange` after the loop"))
         elif self._model.was_loaded() and self._await_training():
             # Unchanged weights are sent too, since other silos may have changed theirs.
             self._closed_unchanged = not self._model.has_changed()
-            self._end_round(ScriptRound(Work.COUNTS, self._silo.task.round), metrics)
+            self._end_round(ScriptRound(Work.COUNTS, self._client.task.round), metrics)
 
     def _send_update(self, current: ScriptRound, metrics: Mapping[str, float], *, paused: bool) -> bool:
         """Sends the update. Returns whether the next task is another attempt at the same round."""
-        silo = self._silo
+        client = self._client
         # An epoch that the script has ended by itself is complete, even if its loader had more batches.
         planned = current.planned if paused else current.done
         closing = self._stage is Stage.CLOSED
@@ -348,8 +348,8 @@ class ScriptRun(ABC):
         if current.watched:
             trained = self._convert_to_optimizer_steps(trained)
         current.sent = trained.done
-        silo.answer(trained, self._model.weights.get(), save)
-        return silo.task.kind == "train" and silo.task.round == current.number
+        client.answer(trained, self._model.weights.get(), save)
+        return client.task.kind == "train" and client.task.round == current.number
 
     def _convert_to_optimizer_steps(self, trained: Trained) -> Trained:
         """Counts the work in the optimizer's steps, which are fewer than the batches if gradients are accumulated."""
@@ -358,7 +358,7 @@ class ScriptRun(ABC):
             self._check_skipped_steps()
             return trained._replace(done=0, planned=0)
         for remark in remarks:
-            self._silo.send(remark)
+            self._client.send(remark)
         planned = 0
         if trained.planned:
             # If 6 of 20 batches took 3 steps, the plan was 10 steps. Rounding must not make partial work look complete.
@@ -368,7 +368,7 @@ class ScriptRun(ABC):
 
     def _check_skipped_steps(self) -> None:
         """Raises ScriptError unless the round is one whose steps were all skipped, as in mixed precision."""
-        task = self._silo.task
+        task = self._client.task
         fault = f"no torch optimizer has made a step, which {task.strategy} needs"
         # Weights that have changed without an optimizer's step were trained where no hook could reach them.
         if self._model.differs_in_parameters():
@@ -390,19 +390,19 @@ class ScriptRun(ABC):
             raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
         validated = Validated(examples, self._check_metrics("report", metrics))
         # Round 0 evaluates the initial model. No training in this process follows it, so it needs no pooled values.
-        only_evaluates = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
+        only_evaluates = self._client.task.kind == "evaluate" and self._client.task.round == 0
         if self._model.has_changed():
             self._withhold("other weights")
         elif self._closed_unchanged:
             self._repeat_validation()
         else:
-            self._last_validation = (self._silo.task.digest, validated)
+            self._last_validation = (self._client.task.digest, validated)
             self._epoch = Epoch.REPORTED
             self._answer_evaluations(validated)
         # The script now holds the task after the evaluation, which has brought the pooled values.
         if not only_evaluates:
-            for name in metrics.keys() - self._silo.task.published.keys():
-                self._silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
+            for name in metrics.keys() - self._client.task.published.keys():
+                self._client.remark(f"unpublished {name}", UNPUBLISHED.format(name))
         return self._get_published(metrics)
 
     def _repeat_validation(self) -> None:
@@ -410,7 +410,7 @@ class ScriptRun(ABC):
 
         The new metrics may be those of another module than the script has sent, as after ``model = torch.load(…)``.
         """
-        if self._last_validation and self._last_validation[0] == self._silo.task.digest:
+        if self._last_validation and self._last_validation[0] == self._client.task.digest:
             self._epoch = Epoch.REPORTED
             self._answer_evaluations(self._last_validation[1])
         else:
@@ -424,11 +424,11 @@ class ScriptRun(ABC):
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
         """Gives the answer to each attempt at evaluating the loaded model, and declines those of other models."""
-        while self._silo.task.kind == "evaluate":
-            self._silo.answer(answer if self._model.has_loaded_task_model() else Nothing())
+        while self._client.task.kind == "evaluate":
+            self._client.answer(answer if self._model.has_loaded_task_model() else Nothing())
 
     def _get_published(self, names: Iterable[str]) -> dict[str, float]:
-        return {name: self._silo.task.published.get(name, math.nan) for name in names}
+        return {name: self._client.task.published.get(name, math.nan) for name in names}
 
     # ---- checks
 
@@ -439,10 +439,10 @@ class ScriptRun(ABC):
     def _check_metrics(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
         """Returns the metrics as floats. Raises ScriptError for one that the job has not declared."""
         for name in metrics:
-            if name not in self._silo.task.metrics:
+            if name not in self._client.task.metrics:
                 raise ScriptError(f"`{function}` is given {name}, which the job lacks; add it to spec.metrics")
         detached = {name: value.detach() if hasattr(value, "detach") else value for name, value in metrics.items()}
         return {name: value if isinstance(value, Pooled) else float(value) for name, value in detached.items()}
 
     def _notice(self, about: str) -> None:
-        self._silo.remark(about, NOTICES[about])
+        self._client.remark(about, NOTICES[about])

@@ -9,7 +9,7 @@ from typing import Any, Generic
 
 from umbel.sdk.loaders import BatchWindow, is_whole, length_of
 from umbel.sdk.loops import Site, current_site
-from umbel.sdk.steps import Batch, StepCounter
+from umbel.sdk.step_counter import Batch, StepCounter
 
 PREPARING = ("trl.", "transformers.", "datasets.")  # these look at rows before their trainer begins
 NOT_READ = (

@@ -12,9 +12,9 @@ from typing import Protocol
 
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.call_report import CallReport
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.layout import Layout
 
 RUNNING_WORKERS = Remark(
@@ -45,7 +45,7 @@ class Call:
     """The internal side of one call. The defaults describe a call outside a job."""
 
     counter: StepCounter = field(default_factory=StepCounter)
-    gradient_terms: GradientTerms = field(default_factory=GradientTerms)
+    gradient_additions: GradientAdditions = field(default_factory=GradientAdditions)
     local_parameters: Sequence[str] = ()  # patterns of the names that stay in the silo
     dp_sgd: DpSgd | None = None
     weight: int = 0  # the silo's weight in the mean of buffers; 0 stands for its number of examples

@@ -19,7 +19,7 @@ from umbel.sdk.data_names import KEY, NO_NAMES, DataNames, names_in
 from umbel.sdk.device import device
 from umbel.sdk.loaders import passes_of
 from umbel.sdk.seeding import sequence
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.sdk.transforms import seed_transforms
 
 Batch = TypeVar("Batch")

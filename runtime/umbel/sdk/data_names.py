@@ -19,6 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.common.failure import DATA
+from umbel.common.protocol_features import COLUMNS
 from umbel.errors import UmbelError
 from umbel.manifest.merging import DATA_KEY, PREPARED
 

@@ -16,7 +16,7 @@ from numpy.typing import ArrayLike, NDArray
 
 from umbel.sdk.context import take_settings
 from umbel.sdk.data_names import NO_NAMES, DataNames
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.tensors.layout import Array
 
 Batch = TypeVar("Batch")
@@ -78,7 +78,7 @@ class Cohort:
     strategy_parameters: Mapping[str, float] = field(default_factory=dict)
     _shares: NDArray[np.float64] = field(default_factory=lambda: np.ones(0), repr=False)
     _steps: list[NDArray[np.int64]] = field(default_factory=list, repr=False)
-    _gradient_terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
+    _gradient_additions: GradientAdditions = field(default_factory=GradientAdditions, repr=False)
     paths: Sequence[Path | None] = ()
     _after_step: Callable[[int], object] | None = field(default=None, repr=False)
     data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)

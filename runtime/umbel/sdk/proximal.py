@@ -41,13 +41,13 @@ class Proximal:
 
     def __init__(self, parameters: Mapping[str, Array], ctx: Context | Cohort) -> None:
         self.mu = float(ctx.strategy_parameters.get("mu", 0.0))
-        terms = call_of(ctx).gradient_terms if isinstance(ctx, Context) else ctx._gradient_terms
-        terms.used = True
-        self._correction = terms.correction or {}
-        self._corrected = terms.corrected
+        additions = call_of(ctx).gradient_additions if isinstance(ctx, Context) else ctx._gradient_additions
+        additions.used = True
+        self._correction = additions.correction or {}
+        self._corrected = additions.corrected
         self.active = bool(self.mu or self._correction)
         trained = [name for name, array in parameters.items() if is_float(array.dtype)] if self.mu else []
-        source = parameters if terms.anchor is None else terms.anchor
+        source = parameters if additions.anchor is None else additions.anchor
         self._received: dict[str, Any] = {name: source[name].copy() for name in trained if name in source}
 
     def gradient(self, name: str, value: Any) -> Any:

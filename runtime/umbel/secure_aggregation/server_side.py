@@ -1,7 +1,8 @@
 """How updates reach the server's sum: in the clear, or under secure aggregation.
 
 `aggregation_of` is the only place where the server and the simulation ask which of the two a job has. They get a
-`ServerAggregation`, and make the same calls in both cases. Its counterpart in the silo is `umbel.client.aggregation`.
+`ServerAggregation`, and make the same calls in both cases. Its counterpart in the silo is
+`umbel.client.privacy.silo_aggregation`.
 
 Masks cancel exactly, so they change no bit of a sum. A simulation therefore adds its updates in the clear, and takes
 only the size of an upload and the precision of the sum from secure aggregation.

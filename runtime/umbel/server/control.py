@@ -91,7 +91,7 @@ class OperatorControl:
         self._driver.feed(ev.StartingChanged(silos, first_round_only=True))
 
     def set_terms(self, values: Mapping[str, float]) -> None:
-        """``values``: the new numbers, as in `ev.TermsChanged`. Raises JobError, and then changes nothing."""
+        """``values``: the new numbers, as in `ev.SettingsEdited`. Raises JobError, and then changes nothing."""
         if "quorum" in values and values["quorum"] < self._driver.engine.least_quorum:
             least = self._driver.engine.least_quorum
             fault = f"{values['quorum']} is less than spec.privacy.minCohort and spec.strategy allow"
@@ -99,7 +99,7 @@ class OperatorControl:
         edited = {EDITED_FIELDS[term] for term in values if self._driver.engine.would_change(term, values[term])}
         for field in sorted(edited):
             self._log("edited", what=field)
-        self._driver.feed(ev.TermsChanged(values))
+        self._driver.feed(ev.SettingsEdited(values))
 
     def set_output(self, uri: str) -> None:
         """Change where the final model is copied to. After the last round this has no effect."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from umbel.client.explanations import refused, too_few_for_results
+from umbel.client.reporting.explanations import refused, too_few_for_results
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.silo_state import State

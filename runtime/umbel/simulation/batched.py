@@ -13,7 +13,7 @@ from umbel.core import proximal_notice, silo_state
 from umbel.core.caller import MODEL
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Client
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.many import Cohort, Evaluations, ManyClients, Updates
 from umbel.sdk.seeding import seed_globals
 from umbel.simulation.clients import ClientError, fault_of
@@ -46,17 +46,17 @@ class BatchedClients(OneByOne):
         models = copies(work.model, count, self.job.model)
         private = _private(work)
         parameters = {**tensors_of(self.job.model, models), **private}
-        terms = GradientTerms(
+        additions = GradientAdditions(
             _views(self.job.model, work.anchor), _views(self.job.model, work.correction), work.plain_rate
         )
         given = dict(parameters)
         after_step = partial(_show_row, work.after_step, given) if work.after_step else None
-        cohort = self._cohort(work, proximal_notice.for_client(work.parameters), terms, after_step)
+        cohort = self._cohort(work, proximal_notice.for_client(work.parameters), additions, after_step)
         seed_globals(self.job.seed, work.round, work.silos[0])
         returned = self._call("fit_many", given, cohort)
         if not isinstance(returned, Updates):
             raise ClientError(f"`fit_many` returned {type(returned).__name__}; return umbel.Updates(parameters)")
-        self.require_used(terms, "fit_many")
+        self.require_used(additions, "fit_many")
         if proximal_notice.is_ignored(cohort.strategy_parameters):
             self.remark(work.silos[0], MODEL, f"`fit_many` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
         self._copy_back(returned.parameters, parameters)
@@ -68,7 +68,7 @@ class BatchedClients(OneByOne):
             states = [
                 {**state, **{name: rows[n, ...] for name, rows in private.items()}} for n, state in enumerate(states)
             ]
-        uncorrected = dict.fromkeys(range(count), terms.uncorrected) if terms.uncorrected else {}
+        uncorrected = dict.fromkeys(range(count), additions.uncorrected) if additions.uncorrected else {}
         return TrainedBatch(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
 
     def _copy_back(self, returned: Mapping[str, Any], into: Mapping[str, Any]) -> None:
@@ -108,7 +108,7 @@ class BatchedClients(OneByOne):
         self,
         work: TaskBatch,
         parameters: Mapping[str, float],
-        terms: GradientTerms | None = None,
+        additions: GradientAdditions | None = None,
         after_step: Callable[[int], object] | None = None,
     ) -> Cohort:
         return Cohort(
@@ -121,7 +121,7 @@ class BatchedClients(OneByOne):
             _shares=np.array(work.shares or [1.0] * len(work.silos)),
             strategy=self.plan.job.spec.strategy.name,
             strategy_parameters=parameters,
-            _gradient_terms=terms or GradientTerms(),
+            _gradient_additions=additions or GradientAdditions(),
             _after_step=after_step,
         )
 

@@ -39,7 +39,7 @@ class Clients(ABC):
 
     batch = 1
     partitions: Sequence[str] = ()
-    published: Mapping[str, float] = {}  # see `UserTaskWorker`
+    published: Mapping[str, float] = {}  # see `Caller`
 
     def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.failure import Failure
-from umbel.core.caller import Unfinished, UserTaskWorker
+from umbel.core.caller import Caller, Unfinished
 from umbel.core.participant import Participant
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
@@ -25,7 +25,7 @@ from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import as_count
 from umbel.sdk.seeding import FEW, generator_states, seed_each, seed_globals, seeds_of
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.simulation.client_copies import copier, is_untouched
 from umbel.simulation.clients import SCRIPT_ENDED, Answers, ClientError, Clients, Results, allowed_steps, fault_of
 from umbel.simulation.settings import SimulationPlan
@@ -74,7 +74,7 @@ class ExampleCounter:
         return counts
 
 
-class OneByOne(Clients, UserTaskWorker):
+class OneByOne(Clients, Caller):
     """The virtual clients of a job, trained one after the other in this process.
 
     Args:
@@ -88,7 +88,7 @@ class OneByOne(Clients, UserTaskWorker):
 
     def __init__(self, app: Client, plan: SimulationPlan, job: JoinedJob, *, lasting: bool = False) -> None:
         Clients.__init__(self, plan, job)
-        UserTaskWorker.__init__(self, job, job.model.empty())
+        Caller.__init__(self, job, job.model.empty())
         self.app = app
         self._new_app = copier(app)
         self._participant = Participant(self)

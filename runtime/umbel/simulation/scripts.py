@@ -14,7 +14,7 @@ from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.simulation.clients import ClientError
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import CENTRAL, FILE, SimulationPlan

@@ -15,7 +15,7 @@ import math
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.fused import loops
+from umbel.fused import int4_format, loops
 
 GROUP = 64  # values with one scale
 SCALE_BYTES = 2
@@ -59,7 +59,7 @@ def pack(blocks: Floats) -> bytes:
 def unpack(data: NDArray[np.uint8], into: NDArray[np.generic], size: int) -> float:
     """Decodes ``data``, which has whole blocks of ``size`` values, and overwrites it. Returns the allowance for the
     squared rounding error, as every decoder does. It is 0, because the sender makes up for that error."""
-    if size == loops.BLOCK:  # the fused loop takes as many blocks as it can
+    if size == int4_format.BLOCK:  # the fused loop takes as many blocks as it can
         done = loops.decode(data, into)
         data[: done.bytes] = 0
         data = data[done.bytes :]

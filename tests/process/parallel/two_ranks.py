@@ -22,9 +22,9 @@ from umbel.frameworks.torch.empty_module import build_without_weights
 from umbel.frameworks.torch.parallel.building import distribute_module
 from umbel.frameworks.torch.parallel.group import RankGroup
 from umbel.sdk.context import call_of, changed
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 
 def federate(parallel, module=Network, train=train, evaluate=evaluate, examples=examples, **more):
@@ -104,7 +104,7 @@ def terms_deadlines_counts_and_metrics_are_those_of_one_rank(ctx):
     settings = [
         (ctx, 2),
         (proximal, None),
-        (changed(proximal, replace(call_of(proximal), gradient_terms=GradientTerms(terms, terms, 0.02))), None),
+        (changed(proximal, replace(call_of(proximal), gradient_additions=GradientAdditions(terms, terms, 0.02))), None),
     ]
     for parallel, (given, cut_at) in itertools.product(("ddp", "fsdp"), settings):
         if found := two_rounds(federate(parallel), given, cut_at):
@@ -204,7 +204,7 @@ def what_would_be_wrong_is_refused(ctx):
         (
             "after each step",
             federate("fsdp"),
-            changed(ctx, replace(call_of(ctx), gradient_terms=GradientTerms(after_step=bool))),
+            changed(ctx, replace(call_of(ctx), gradient_additions=GradientAdditions(after_step=bool))),
         ),
     ):
         with contextlib.nullcontext() if ctx.rank else pytest.raises(umbel.Unsupported, match=message):

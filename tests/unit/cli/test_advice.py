@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from umbel.client.notices import CODE, METRIC, Notices
+from umbel.client.reporting.notices import CODE, METRIC, Notices
 from umbel.job import FederatedJob, parse, resolve
 from umbel.runner import status
 from umbel.runner.advice import MOST, AdvisingPresenter, SiloNotices

@@ -130,7 +130,7 @@ def test_a_full_disk_is_one_line_and_worth_another_try() -> None:
     assert done.stderr == "umbel: No space left on device; make room, then try again\n"
 
 
-@pytest.mark.parametrize(("more", "needed"), [("sys", set()), ("umbel.client.masked_tasks", {"cryptography"})])
+@pytest.mark.parametrize(("more", "needed"), [("sys", set()), ("umbel.client.privacy.masked_tasks", {"cryptography"})])
 def test_a_client_over_grpc_starts_without_the_servers_libraries(more: str, needed: set[str]) -> None:
     code = f"import sys, umbel.cli.client, umbel.wire.grpc.transport, {more}; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()

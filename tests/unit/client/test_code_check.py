@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from umbel.client.code_check import CodeCheck
+from umbel.client.connection.code_check import CodeCheck
 from umbel.common.job_code import digest_of
 from umbel.server.code_check import served_digests, warn_of_other_code
 

@@ -10,8 +10,8 @@ import pytest
 from unit.client.fakes import Adding, FakeServer, member
 from unit.operator.agent.test_privacy import MASKED, PLAIN
 
-from umbel.client.aggregation import PlainAggregation
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
+from umbel.client.privacy.silo_aggregation import PlainAggregation
 from umbel.common.protocol_features import COLUMNS
 from umbel.privacy.terms import NoiseTerms, PrivacyFile
 from umbel.sdk.context import call_of
@@ -52,6 +52,8 @@ async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, mo
 
 @pytest.mark.parametrize("terms", [PLAIN, MASKED, replace(PLAIN, noise=NOISE)])
 def test_the_approved_terms_hide_the_names_whatever_the_server_says(tmp_path, monkeypatch, terms):
-    monkeypatch.setattr("umbel.client.masked_tasks.MaskedTasks", lambda *_, **__: PlainAggregation())  # needs no keys
+    monkeypatch.setattr(
+        "umbel.client.privacy.masked_tasks.MaskedTasks", lambda *_, **__: PlainAggregation()
+    )  # needs no keys
     (file := tmp_path / "privacy.json").write_text(PrivacyFile(terms).text)
     assert Protection(file, "north", tmp_path).hides_rows == (terms is not PLAIN)

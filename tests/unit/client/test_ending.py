@@ -10,9 +10,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from umbel.client import already_ended, ending, fence
-from umbel.client.files import write_tensors
-from umbel.client.notices import Notices, failing
+from umbel.client.connection import already_ended, fence
+from umbel.client.reporting import ending
+from umbel.client.reporting.notices import Notices, failing
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import FakeServer

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from umbel.client import notices
 from umbel.client.environment import gpus, overlay, variables, workdir
+from umbel.client.reporting import notices
 from umbel.errors import CliError
 
 IMAGES = overlay.MIRRORED_ENTRIES + 1

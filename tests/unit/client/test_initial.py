@@ -10,8 +10,8 @@ import sys
 import numpy as np
 import pytest
 
-from umbel.client.files import read_tensors
 from umbel.client.loader import LoadError, load
+from umbel.client.storage.tensor_files import read_tensors
 
 APP = """
 import numpy as np, random, umbel

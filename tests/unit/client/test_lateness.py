@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from umbel.client.lateness import FILE, Lateness, MissedDeadlines, parse_lateness, read_lateness
+from umbel.client.reporting.lateness import FILE, Lateness, MissedDeadlines, parse_lateness, read_lateness
 
 
 def test_a_round_counts_once_although_its_seconds_come_later(tmp_path: Path) -> None:

@@ -9,11 +9,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from umbel.client import notices
-from umbel.client.running_task import RunningTask, TaskWork
-from umbel.client.usercode import remote
+from umbel.client.reporting import notices
+from umbel.client.usercode import user_code
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
+from umbel.client.work.running_task import RunningTask, TaskWork
 from umbel.server.messages import layout
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
@@ -42,7 +42,7 @@ app = Troubled()
 @contextlib.asynccontextmanager
 async def joined(folder: Path, algorithm: str = ""):
     (folder / "troubled.py").write_text(CLIENT)
-    code = remote.UserCode(Process(ClientSetup("troubled:app", "a", str(folder), paths=(str(folder),))), folder)
+    code = user_code.UserCode(Process(ClientSetup("troubled:app", "a", str(folder), paths=(str(folder),))), folder)
     try:
         await code.begin()
         await code.join(pb.Welcome(job_uid="u", model_layout=MODEL, update_layout=MODEL, algorithm={"name": algorithm}))
@@ -57,7 +57,7 @@ def task(round_: int) -> RunningTask:
 
 
 async def test_after_a_call_that_hangs_the_next_task_gets_a_new_process(tmp_path, monkeypatch):
-    monkeypatch.setattr(remote, "MIN_OVERRUN_SECONDS", 0.1)
+    monkeypatch.setattr(user_code, "MIN_OVERRUN_SECONDS", 0.1)
     async with joined(tmp_path) as code:
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(code.perform(task(1)), 0.01)

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from umbel.client import notices
-from umbel.client.notices import CODE, METRIC, Notice, Notices
+from umbel.client.reporting import notices
+from umbel.client.reporting.notices import CODE, METRIC, Notice, Notices
 
 
 def test_each_problem_is_reported_once(tmp_path: Path) -> None:

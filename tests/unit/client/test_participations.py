@@ -12,9 +12,9 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from umbel.client.protection import Protection
-from umbel.client.reconnect_loop import RefusedError
-from umbel.client.training_member import TrainingMember
+from umbel.client.connection.member import RefusedError
+from umbel.client.connection.training_member import TrainingMember
+from umbel.client.privacy.protection import Protection
 from umbel.privacy import participations
 from umbel.privacy.participations import CountUnusable, ParticipationCount, TaskId
 from umbel.wire import umbel_pb2 as pb

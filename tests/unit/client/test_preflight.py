@@ -8,14 +8,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from umbel.client import preflight
+from umbel.client.connection import preflight
+from umbel.client.connection.training_member import TrainingMember
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.protection import Protection
-from umbel.client.running_task import RunningTask
-from umbel.client.training_member import TrainingMember
+from umbel.client.privacy.protection import Protection
 from umbel.client.usercode.process import CodeFault, Process
-from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
+from umbel.client.usercode.user_code import UserCode
+from umbel.client.work.running_task import RunningTask
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.wire import umbel_pb2 as pb
 
@@ -79,7 +79,7 @@ async def test_nothing_is_trained_while_the_silos_rules_forbid_it(tmp_path: Path
 
 
 async def test_no_task_begins_before_the_ledger_is_debited(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("umbel.client.protection.LOOK_SECONDS", 0.0)
+    monkeypatch.setattr("umbel.client.privacy.protection.LOOK_SECONDS", 0.0)
     noise = {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}
     terms, file = JobTerms.of(play.job(privacy={"differentialPrivacy": noise})), tmp_path / "privacy.json"
     file.write_text(PrivacyFile(terms, undebited=True).text)

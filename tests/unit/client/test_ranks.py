@@ -21,11 +21,11 @@ from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import Leader, RankLost
 from umbel.client.ranks.place import ALONE, Place, place
 from umbel.client.ranks.points import Points
-from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode import memory
 from umbel.client.usercode.control import Control
-from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
+from umbel.client.usercode.user_code import UserCode
+from umbel.client.work.running_task import Reply, RunningTask
 from umbel.common import exit_codes
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb

@@ -12,8 +12,8 @@ import pytest
 from safetensors.numpy import load_file
 
 from umbel import Client, Evaluation, Update
-from umbel.client import messages, training_member
-from umbel.client.reconnect_loop import RefusedError, Timing
+from umbel.client.connection import messages, training_member
+from umbel.client.connection.member import RefusedError, Timing
 from umbel.client.usercode.process import CodeFault
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError

@@ -9,8 +9,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from umbel.client.connection.training_member import TrainingMember
 from umbel.client.eligibility.rest import Rest
-from umbel.client.training_member import TrainingMember
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import EAGER, Adding, FakeServer, user_code

@@ -16,14 +16,15 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from umbel.client import state, training_member
-from umbel.client.files import write_tensors
+from umbel.client.connection import training_member
+from umbel.client.storage import client_files
+from umbel.client.storage.tensor_files import write_tensors
 
 from .fakes import Adding, FakeServer, FakeSession, member, user_code
 
 KILLED_AFTER_6_MB = """
 import pathlib, resource, signal, numpy
-from umbel.client.files import write_tensors
+from umbel.client.storage.tensor_files import write_tensors
 signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 resource.setrlimit(resource.RLIMIT_FSIZE, (6_000_000, 6_000_000))
@@ -61,7 +62,7 @@ async def test_stored_waits_for_the_disk_but_not_for_the_users_code(
         write_tensors(*arguments)
 
     monkeypatch.setattr(training_member, "STORE_SECONDS", 0.01)
-    monkeypatch.setattr(state, "write_tensors", slowly)
+    monkeypatch.setattr(client_files, "write_tensors", slowly)
     async with finishing(SlowHook(), tmp_path) as session:
         while (await session.heard()).WhichOneof("kind") != "stored":
             pass
@@ -74,7 +75,7 @@ def test_a_new_process_removes_what_a_killed_write_has_left(tmp_path: Path) -> N
     killed = subprocess.run([sys.executable, "-c", KILLED_AFTER_6_MB], cwd=tmp_path, check=False)
     assert (killed.returncode, len(list(tmp_path.iterdir()))) == (-signal.SIGXFSZ, 1)
     (own := tmp_path / "users.tmp").touch()
-    state.ClientFiles(tmp_path, "job")
+    client_files.ClientFiles(tmp_path, "job")
     assert list(tmp_path.iterdir()) == [own]
 
 

@@ -9,8 +9,8 @@ import pytest
 import xxhash
 
 import umbel
-from umbel.client import explanations
-from umbel.client.task_transfers import UploadTime
+from umbel.client.reporting import explanations
+from umbel.client.work.task_transfers import UploadTime
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from umbel.client.files import DamagedState, read_tensors
-from umbel.client.state import ClientFiles
+from umbel.client.storage.client_files import ClientFiles
+from umbel.client.storage.tensor_files import DamagedState, read_tensors
 from umbel.client.usercode.requests import TaskRequest
 
 

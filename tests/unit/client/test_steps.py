@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from contexts import end_time, make_context
 
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 
 @pytest.fixture

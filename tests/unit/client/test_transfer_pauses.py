@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from umbel.client.running_task import RunningTask
-from umbel.client.task_transfers import TaskTransfers
+from umbel.client.work.running_task import RunningTask
+from umbel.client.work.task_transfers import TaskTransfers
 from umbel.common.backoff import Backoff
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError

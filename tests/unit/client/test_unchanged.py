@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from umbel import Client, Update
-from umbel.client import notices, sent_rounds
 from umbel.client.checked_client import CheckedClient, SiloInfo
-from umbel.client.state import ClientFiles
+from umbel.client.reporting import notices, sent_rounds
+from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import TaskRequest, TrainingReply
 from umbel.core.task_batch import JoinedJob

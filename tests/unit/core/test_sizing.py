@@ -19,7 +19,7 @@ from needs import linux_only
 from safetensors.numpy import save_file
 from unit.client.fakes import EAGER, Adding, FakeServer, user_code
 
-from umbel.client.training_member import TrainingMember
+from umbel.client.connection.training_member import TrainingMember
 from umbel.job import FederatedJob, resolve
 from umbel.runner.planning.estimate import ModelSize, model_size
 from umbel.server.initial_model import LoadedModel

@@ -14,11 +14,12 @@ from reference.masked import AUTHORITY, Link, now
 from unit.faults.members import STEPS
 from unit.faults.server import Message
 
-from umbel.client import messages, reuse
-from umbel.client.protection import Protection
-from umbel.client.running_task import RunningTask
-from umbel.client.transfer import Transfer
+from umbel.client.connection import messages
+from umbel.client.privacy.protection import Protection
 from umbel.client.usercode.memory import Buffers
+from umbel.client.work import reuse
+from umbel.client.work.running_task import RunningTask
+from umbel.client.work.transfer import Transfer
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev

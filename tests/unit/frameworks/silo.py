@@ -10,7 +10,7 @@ from contexts import make_context
 from umbel.client.initial import make
 from umbel.sdk.reported_metrics import valid_metrics
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 
 class Steps(NamedTuple):

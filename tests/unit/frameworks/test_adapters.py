@@ -10,7 +10,7 @@ from contexts import end_time, make_context
 
 from umbel import Buffer, Context, Dataset, Unsupported
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 

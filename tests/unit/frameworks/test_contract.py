@@ -22,7 +22,7 @@ from torch.optim import lr_scheduler
 import umbel
 from umbel.core import silo_state
 from umbel.core.working_copy import kept_arrays
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 
 from . import keras_and_jax_scripts, lightning_scripts, trainer_scripts
 from .framework_scripts import (
@@ -332,7 +332,7 @@ def test_a_layer_that_train_freezes_stays_and_the_strategy_learns_that_it_was_no
     silo = Silo(script.app())
     before = {name: array.copy() for name, array in silo.model.items()}
     corrections = {name: np.full_like(array, correction) for name, array in before.items()}
-    silo.settings["gradient_terms"] = GradientTerms(correction=corrections, plain_rate=0.05)
+    silo.settings["gradient_additions"] = GradientAdditions(correction=corrections, plain_rate=0.05)
     silo.train()
-    assert (silo.notices, silo.settings["gradient_terms"].uncorrected) == ([], {"backbone.weight", "backbone.bias"})
+    assert (silo.notices, silo.settings["gradient_additions"].uncorrected) == ([], {"backbone.weight", "backbone.bias"})
     assert [name for name in before if (silo.model[name] != before[name]).any()] == ["head.weight", "head.bias"]

@@ -16,7 +16,7 @@ from umbel.cli.main import run
 from umbel.client.loader import imports_from, load
 from umbel.runner.planning.first_steps import first_steps
 from umbel.runner.planning.option_checks import read_job
-from umbel.sdk.steps import TRIAL_STEPS
+from umbel.sdk.step_counter import TRIAL_STEPS
 
 from .silo import Silo
 

@@ -12,7 +12,7 @@ from contexts import make_context
 
 import umbel
 from umbel.sdk.context import call_of
-from umbel.sdk.steps import StepCounter, TimeUp
+from umbel.sdk.step_counter import StepCounter, TimeUp
 from umbel.simulation.one_by_one import _limited
 
 from .silo import Silo, Steps, all_done
@@ -367,6 +367,6 @@ def test_an_endless_loop_of_ones_own_is_ended_with_the_line_to_write(monkeypatch
         while True:
             list(ctx.steps(range(10)))
 
-    monkeypatch.setattr("umbel.sdk.steps.MANY_EMPTY_PASSES", 100)
+    monkeypatch.setattr("umbel.sdk.step_counter.MANY_EMPTY_PASSES", 100)
     with pytest.raises(TimeUp, match=r"if ctx\.should_stop: break"):
         done_and_planned(endless, cut=5)

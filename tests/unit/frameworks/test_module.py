@@ -14,7 +14,7 @@ from torch.utils.data import DataLoader, RandomSampler, WeightedRandomSampler
 
 import umbel
 from umbel.client.initial import InitialError, check_private, make
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.server.initial_model import LoadedModel, fitted, read_safetensors
 
 from .silo import Silo
@@ -121,7 +121,7 @@ def test_a_strategy_that_assumes_plain_sgd_refuses_other_steps(kind, settings, f
         getattr(torch.optim, kind)(model.parameters(), **settings).step()
 
     with pytest.raises(umbel.Unsupported, match=f"uses .*{found}"):
-        Silo(federate(Counting, train), gradient_terms=GradientTerms(plain_rate=0.1)).train()
+        Silo(federate(Counting, train), gradient_additions=GradientAdditions(plain_rate=0.1)).train()
 
 
 def test_a_traced_module_trains():

@@ -10,7 +10,7 @@ from sklearn.preprocessing import StandardScaler
 
 import umbel.sklearn
 from umbel import Context
-from umbel.client import notices
+from umbel.client.reporting import notices
 
 X, Y = np.eye(4, dtype=np.float32), np.array([0, 1, 0, 1])
 

@@ -21,7 +21,7 @@ from umbel.client.initial import make
 from umbel.core.working_copy import WorkingCopy
 from umbel.frameworks.common import examples as counting
 from umbel.sdk.api import ReturnError
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.layout import Layout
 
 os.environ.setdefault("KERAS_BACKEND", "jax")

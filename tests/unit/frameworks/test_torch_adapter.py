@@ -17,7 +17,7 @@ from umbel import Buffer, Context
 from umbel.client.initial import make
 from umbel.sdk.api import Frozen
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

@@ -19,7 +19,7 @@ import umbel
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.api import Unsupported
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.pooled import Pooled
 
 from .silo import Silo, Steps, all_done, unused
@@ -195,8 +195,8 @@ def test_a_declaration_takes_the_place_of_the_callbacks_code(stack, stops_early,
 
 
 def test_the_terms_of_the_strategy_reach_the_gradients(stack):
-    terms = GradientTerms(correction={"w": np.full(1, 0.5, np.float32)})
-    silo = Silo(stack.adapter(stack.module), strategy_parameters={"mu": 2.0}, gradient_terms=terms)
+    terms = GradientAdditions(correction={"w": np.full(1, 0.5, np.float32)})
+    silo = Silo(stack.adapter(stack.module), strategy_parameters={"mu": 2.0}, gradient_additions=terms)
     silo.train()
     assert silo.model["w"].item() == by_hand(4, 4, mu=2.0, correction=0.5)
 

@@ -14,7 +14,7 @@ from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS
 from api.crds import job, refusals
 from unit.operator.hub.world import World
 
-from umbel.manifest.checks import compatibility, consistency, initial_evaluation, preparation, protection, roles
+from umbel.manifest.checks import compatibility, consistency, initial_evaluation, preparation, roles
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import Part
 
@@ -68,7 +68,9 @@ def test_every_row_of_the_tables_has_a_manifest_that_it_refuses() -> None:
     lines = refused()
     rows = [[it.refusal(name) for name in it.strategies] for it in compatibility.CONFLICTS]
     rows += [
-        [it.refusal()] for table in (protection, preparation, roles, initial_evaluation) for it in table.EXCLUSIONS
+        [it.refusal()]
+        for table in (privacy_conflicts, preparation, roles, initial_evaluation)
+        for it in table.EXCLUSIONS
     ]
     assert not [str(faults[0]) for faults in rows if lines.isdisjoint(map(str, faults))], REMEDY
 

@@ -12,7 +12,7 @@ import pytest
 import yaml
 from commands import umbel
 
-from umbel.client import own_metrics
+from umbel.client.reporting import own_metrics
 from umbel.common import kept_log
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import Owner

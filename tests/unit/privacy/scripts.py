@@ -14,7 +14,7 @@ from umbel.client.initial import make
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.seeding import seed_globals
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 NO_NOISE = Allowance(2, 1e16)  # a noise multiplier of about 1e-8
 _drawn = torch.Generator().manual_seed(0)

@@ -16,10 +16,10 @@ from sklearn.metrics import roc_auc_score
 import umbel
 from umbel.aggregation.member_dp import NoisedReleaser
 from umbel.aggregation.release import Floors
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
 from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
-from umbel.manifest.checks.protection import COUNTED
+from umbel.manifest.checks.privacy_conflicts import COUNTED
 from umbel.privacy import counts
 from umbel.privacy.noise import Noise
 from umbel.privacy.rdp_accountant import gaussian_epsilon

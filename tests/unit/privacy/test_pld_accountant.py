@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from scipy.stats import norm
 
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
 from umbel.core.example_dp import dp_sgd
 from umbel.manifest.checks.risks import risks
 from umbel.privacy import pld_accountant

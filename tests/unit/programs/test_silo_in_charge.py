@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from unit.manifest.test_programs import ANALYSIS, manifest
 
-from umbel.client.reconnect_loop import RefusedError
+from umbel.client.connection.member import RefusedError
 from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.programs import answering_code as code

@@ -148,7 +148,7 @@ def test_training_is_cancelled_after_the_last_round(play: Play) -> None:
     assert last(play.committed(), do.Finish).outcome == "Complete"
 
 
-@pytest.mark.parametrize("event", [ev.Suspended(), ev.TermsChanged({"total": 1})])
+@pytest.mark.parametrize("event", [ev.Suspended(), ev.SettingsEdited({"total": 1})])
 def test_training_is_cancelled_if_no_round_follows(play: Play, event: ev.Event) -> None:
     play.updates("s0", "s1", "s2")
     play.tell(event)

@@ -154,7 +154,7 @@ def test_total_0_fails_if_no_silo_evaluates(ending: str) -> None:
 
 def test_a_training_that_is_ended_by_total_0_is_complete_even_if_no_silo_evaluates() -> None:
     play = committed(job(rounds={"total": 9}, evaluation={"timeoutSeconds": 30}))
-    play.tell(ev.TermsChanged({"total": 0}))
+    play.tell(ev.SettingsEdited({"total": 0}))
     play.wait(30)
     play.evaluated()
     assert play.phase == "Complete"

@@ -154,7 +154,7 @@ def test_a_job_can_start_suspended() -> None:
 
 def test_a_larger_total_continues_the_job_and_a_smaller_one_ends_it() -> None:
     play = open_round()
-    play.tell(ev.TermsChanged({"total": 3}))
+    play.tell(ev.SettingsEdited({"total": 3}))
     play.whole_round()
     play.whole_round()
     assert play.phase == "Training"
@@ -165,7 +165,7 @@ def test_a_larger_total_continues_the_job_and_a_smaller_one_ends_it() -> None:
 def test_lowering_the_total_abandons_a_round_beyond_it() -> None:
     play = open_round(rounds={"total": 9})
     play.whole_round()
-    actions = play.tell(ev.TermsChanged({"total": 1}))
+    actions = play.tell(ev.SettingsEdited({"total": 1}))
     assert only(actions, do.Abandon).reason == reasons.TOTAL_LOWERED
     assert only(actions, do.Finish).outcome == "Complete"
 
@@ -173,7 +173,7 @@ def test_lowering_the_total_abandons_a_round_beyond_it() -> None:
 def test_the_last_round_is_evaluated_even_if_it_became_the_last_afterwards() -> None:
     play = open_round(rounds={"total": 9}, evaluation={"everyRounds": 5})
     play.whole_round()
-    actions = play.tell(ev.TermsChanged({"total": 1}))
+    actions = play.tell(ev.SettingsEdited({"total": 1}))
     assert only(actions, do.OpenEvaluation).round == 1
     play.evaluate("s0", "s1", "s2", "s3")
     assert kinds(play.evaluated()) == ["Release", "Finish"]
@@ -181,7 +181,7 @@ def test_the_last_round_is_evaluated_even_if_it_became_the_last_afterwards() -> 
 
 def test_an_edit_survives_a_restart_until_the_manifest_changes() -> None:
     play = open_round()
-    play.tell(ev.TermsChanged({"total": 7}))
+    play.tell(ev.SettingsEdited({"total": 7}))
     assert play.restart().engine.view(0).total == 7
     assert play.restart(the_job=job(rounds={"total": 5})).engine.view(0).total == 5
 
@@ -189,7 +189,7 @@ def test_an_edit_survives_a_restart_until_the_manifest_changes() -> None:
 def test_more_silos_ask_for_more_updates_from_the_next_round_on() -> None:
     play = open_round()  # four members, quorum 3
     play.tell(ev.MembersChanged(frozenset(f"s{n}" for n in range(8))))
-    play.tell(ev.TermsChanged({"updates": 8, "quorum": 6}))
+    play.tell(ev.SettingsEdited({"updates": 8, "quorum": 6}))
     assert only(play.updates("s0", "s1", "s2", "s3"), do.Commit), "the open round has its own"
     play.committed()
     play.evaluate("s0", "s1", "s2", "s3")
@@ -232,7 +232,7 @@ def test_the_active_time_is_saved_every_minute() -> None:
 
 def test_the_deadline_of_a_running_job_may_change() -> None:
     play = Play(job(activeDeadlineSeconds=1000))
-    play.tell(ev.TermsChanged({"activeDeadlineSeconds": 100.0}))
+    play.tell(ev.SettingsEdited({"activeDeadlineSeconds": 100.0}))
     assert of(play.wait(100), do.Finish)
 
 
@@ -263,7 +263,7 @@ def test_after_the_end_nothing_counts_and_nothing_opens() -> None:
     play = Play(job(rounds={"total": 0}, evaluation={"everyRounds": 0}))
     play.join_all()
     assert play.update("s0", round=1, attempt=1) == [do.Reject("s0", "ROUND_CLOSED", "")]
-    assert play.tell(ev.TermsChanged({"total": 9})) == []
+    assert play.tell(ev.SettingsEdited({"total": 9})) == []
     assert play.tell(ev.Suspended()) == []
     assert play.phase == "Complete"
 

@@ -185,7 +185,7 @@ def test_members_go_on_with_their_work_only_if_the_round_is_tried_again(play: Pl
 def test_a_longer_timeout_extends_the_open_round_and_its_wrap_up(play: Play) -> None:
     play.updates("s0", "s1", "s2")
     assert of(play.wait(TIMEOUT - 10), do.SendWrapUp)
-    extension = only(play.tell(ev.TermsChanged({"timeoutSeconds": 2 * TIMEOUT})), do.SendExtension)
+    extension = only(play.tell(ev.SettingsEdited({"timeoutSeconds": 2 * TIMEOUT})), do.SendExtension)
     assert (extension.silo, extension.seconds_left) == ("s3", TIMEOUT + 10)
     actions = play.wait(TIMEOUT + 9)
     assert of(actions, do.SendWrapUp)
@@ -194,8 +194,8 @@ def test_a_longer_timeout_extends_the_open_round_and_its_wrap_up(play: Play) -> 
 
 
 def test_a_shorter_timeout_applies_from_the_next_round(play: Play) -> None:
-    assert not of(play.tell(ev.TermsChanged({"timeoutSeconds": 100})), do.SendExtension)
-    assert not of(play.tell(ev.TermsChanged({"timeoutSeconds": 200})), do.SendExtension)
+    assert not of(play.tell(ev.SettingsEdited({"timeoutSeconds": 100})), do.SendExtension)
+    assert not of(play.tell(ev.SettingsEdited({"timeoutSeconds": 200})), do.SendExtension)
     assert play.engine.view(play.now).seconds_left == TIMEOUT
     play.whole_round()
     assert play.engine.view(play.now).seconds_left == 200
@@ -204,12 +204,12 @@ def test_a_shorter_timeout_applies_from_the_next_round(play: Play) -> None:
 def test_a_longer_timeout_extends_the_open_evaluation(play: Play) -> None:
     play.updates("s0", "s1", "s2", "s3")
     play.committed()
-    extensions = of(play.tell(ev.TermsChanged({"evaluationTimeoutSeconds": 3 * TIMEOUT})), do.SendExtension)
+    extensions = of(play.tell(ev.SettingsEdited({"evaluationTimeoutSeconds": 3 * TIMEOUT})), do.SendExtension)
     assert [(it.evaluation, it.seconds_left) for it in extensions] == [(True, 3 * TIMEOUT)] * 4
 
 
 def test_an_edited_timeout_survives_a_restart_and_sets_the_patience(play: Play) -> None:
-    play.tell(ev.TermsChanged({"timeoutSeconds": 2 * TIMEOUT, "gatherSeconds": ev.UNSET}))
+    play.tell(ev.SettingsEdited({"timeoutSeconds": 2 * TIMEOUT, "gatherSeconds": ev.UNSET}))
     play = play.restart()
     play.join("s0", "s1", "s2")
     assert not of(play.wait(2 * PATIENCE - 1), do.OpenRound)
@@ -314,7 +314,7 @@ def test_the_warning_about_the_deadline_follows_the_pace(seconds: int, warns: bo
     play.join_all()
     rounds_of(play, seconds, 2)
     assert (warnings.DEADLINE_TOO_NEAR in warned(play)) == warns
-    play.tell(ev.TermsChanged({"activeDeadlineSeconds": 40_000}))
+    play.tell(ev.SettingsEdited({"activeDeadlineSeconds": 40_000}))
     assert not warned(play)
 
 

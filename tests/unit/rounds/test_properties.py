@@ -27,9 +27,9 @@ event = st.one_of(
     st.builds(ev.Declined, silo, rounds, attempts, flag, st.sampled_from(["DECLINE_ERROR", "DECLINE_NOT_ELIGIBLE"])),
     st.builds(ev.MembersChanged, st.frozensets(st.sampled_from(SILOS), min_size=2)),
     st.builds(ev.QueuedChanged, st.frozensets(silo)),
-    st.builds(lambda total: ev.TermsChanged({"total": total}), st.integers(0, 4)),
-    st.builds(lambda quorum: ev.TermsChanged({"updates": 4, "quorum": quorum}), st.integers(3, 4)),
-    st.builds(lambda limit: ev.TermsChanged({"activeDeadlineSeconds": limit}), st.floats(1000, 100_000)),
+    st.builds(lambda total: ev.SettingsEdited({"total": total}), st.integers(0, 4)),
+    st.builds(lambda quorum: ev.SettingsEdited({"updates": 4, "quorum": quorum}), st.integers(3, 4)),
+    st.builds(lambda limit: ev.SettingsEdited({"activeDeadlineSeconds": limit}), st.floats(1000, 100_000)),
     st.sampled_from([ev.Suspended(), ev.Resumed(), ev.Resumed(), ev.Tick()]),
 )
 # Steps that refer to the open round, so that most sequences make progress. They are filled in from the engine's view

@@ -58,7 +58,7 @@ def test_a_silo_that_approves_after_round_1_has_opened_holds_up_nobody() -> None
 
 def test_no_edit_lowers_the_quorum_below_the_privacy_threshold() -> None:
     first = Play()
-    first.tell(ev.TermsChanged({"updates": 1, "quorum": 1}))
+    first.tell(ev.SettingsEdited({"updates": 1, "quorum": 1}))
     for play in (first.restart(), first):
         assert not of(play.join("s0", "s1") + play.wait(100), do.OpenRound)
         assert not of(play.join("s2") + play.updates("s0", "s1"), do.Commit)

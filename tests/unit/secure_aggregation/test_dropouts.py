@@ -220,6 +220,8 @@ def test_a_sum_that_cannot_be_repeated_alike_is_not_repeated(change: str, tmp_pa
 def test_a_continued_job_knows_the_sums_of_the_earlier_one(tmp_path: Path, monkeypatch) -> None:
     MaskedDeployment(Short(masks="Quorum"), tmp_path / "earlier").run()
     earlier = EarlierJob(tmp_path / "earlier/a", "uid")
-    monkeypatch.setattr("umbel.client.masked_tasks.EarlierJob", SimpleNamespace(from_environment=lambda: earlier))
+    monkeypatch.setattr(
+        "umbel.client.privacy.masked_tasks.EarlierJob", SimpleNamespace(from_environment=lambda: earlier)
+    )
     MaskedDeployment(Short(masks="Quorum"), tmp_path / "later")
     assert (tmp_path / "later/a/sums.jsonl").read_text() == (tmp_path / "earlier/a/sums.jsonl").read_text() != ""

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from reference.cases import Case
 from reference.masked import AUTHORITY, MaskedDeployment
 
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
 from umbel.job import parse, resolve
 from umbel.privacy import endorsement
 from umbel.privacy.terms import JobTerms, PrivacyFile

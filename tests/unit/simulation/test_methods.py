@@ -320,7 +320,7 @@ def test_settings_that_an_algorithm_cannot_use_are_refused_before_anything_runs(
 def test_a_fault_in_the_training_of_the_clients_own_models_is_reported(tmp_path: Path) -> None:
     refusing = QUADRATIC.replace(
         "        terms =",
-        "        assert not umbel.sdk.context.call_of(ctx).gradient_terms.needed, 'no terms'\n        terms =",
+        "        assert not umbel.sdk.context.call_of(ctx).gradient_additions.needed, 'no terms'\n        terms =",
     )
     notes = Notes()
     job = silos(Strategy(name="Ditto", parameters={"lambda": 1.0}))

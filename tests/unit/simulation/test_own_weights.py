@@ -18,8 +18,8 @@ from unit.client.fakes import Adding, FakeServer, user_code
 
 import umbel
 from umbel.aggregation.strategy import StrategyError
-from umbel.client.reconnect_loop import RefusedError
-from umbel.client.training_member import TrainingMember
+from umbel.client.connection.member import RefusedError
+from umbel.client.connection.training_member import TrainingMember
 from umbel.job import FederatedJob, JobError, parse, resolve
 from umbel.manifest.changes import changed_since, mutable_while_running, state_settings
 from umbel.manifest.checks.risks import risks

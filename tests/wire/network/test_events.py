@@ -21,8 +21,8 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel.client.reconnect_loop import Timing
-from umbel.client.training_member import TrainingMember
+from umbel.client.connection.member import Timing
+from umbel.client.connection.training_member import TrainingMember
 from umbel.wire.registry import transport_for
 
 from ..deployment import PATIENCE, SERVER_NAME, Deployment, deployed, eventually, manifest

@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, TypeVar
 import click
 
 from umbel.cli.options import OUT
-from umbel.client import own_metrics
+from umbel.client.reporting import own_metrics
 from umbel.common import kept_log
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded

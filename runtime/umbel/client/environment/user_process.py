@@ -13,8 +13,8 @@ from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 
-from umbel.client import notices
 from umbel.client.environment import breakpoints, gpu_sharing, gpus, workdir
+from umbel.client.reporting import notices
 from umbel.common.threads import ONE_THREAD
 from umbel.privacy import opacus
 from umbel.sdk import seeding

@@ -13,8 +13,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from umbel.client import notices
 from umbel.client.environment.overlay import Overlay
+from umbel.client.reporting import notices
 
 log = logging.getLogger("umbel.client")
 

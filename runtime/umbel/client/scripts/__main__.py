@@ -25,10 +25,10 @@ from umbel.common.failure import CODE, Failure, add_remedy
 from umbel.common.processes import lifeline
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
+from umbel.script.client_link import ClientLink
 from umbel.script.evaluating import EvaluatingRun
 from umbel.script.loop import LoopRun
 from umbel.script.messages import EndedBadly
-from umbel.script.silo_link import SiloLink
 from umbel.sdk.api import Unsupported
 
 NO_LOOP = (
@@ -48,7 +48,7 @@ def main() -> int:
     script._role = start.role
     sys.argv = list(start.command)
     file = sys.argv[0]
-    silo = SiloLink(connection)
+    silo = ClientLink(connection)
     sys.path[:0] = [os.path.dirname(file), *start.paths]
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
     ending_signal = _record_signals()

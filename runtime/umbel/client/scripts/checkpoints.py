@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 import xxhash
 
-from umbel.client.files import DamagedState
+from umbel.client.storage.tensor_files import DamagedState
 from umbel.common import files
 from umbel.script.checkpoint import DIGEST, KEPT
 from umbel.script.messages import Checkpoint

@@ -20,10 +20,10 @@ from urllib.parse import urlsplit
 import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
-from umbel.client.files import DamagedState
 from umbel.client.scripts import checkpoints
 from umbel.client.scripts.process import ScriptProcess
 from umbel.client.scripts.start import ScriptStart, SharedModel
+from umbel.client.storage.tensor_files import DamagedState
 from umbel.common import failure
 from umbel.common.script_command import DATA, ScriptCommand
 from umbel.core.caller import NARROWED
@@ -46,7 +46,7 @@ from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Uns
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.layout import matches
 
 
@@ -160,7 +160,7 @@ class ScriptClient(Client):
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        terms = call_of(ctx).gradient_terms
+        additions = call_of(ctx).gradient_additions
         counter = call_of(ctx).counter
         task = ScriptTask(
             "train", share=counter.share, most_steps=counter.most_steps, watched=_needs_optimizer_hooks(ctx)
@@ -170,11 +170,11 @@ class ScriptClient(Client):
         if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
             task = ScriptTask("finish")
             ctx = changed(ctx, round=ctx.round - 1)
-        trained = self._ask(replace(task, plain_rate=terms.plain_rate), parameters, ctx)
+        trained = self._ask(replace(task, plain_rate=additions.plain_rate), parameters, ctx)
         if not isinstance(trained, Trained):
             raise Done("the script has ended")
-        terms.used = True
-        terms.corrected = set(trained.corrected)
+        additions.used = True
+        additions.corrected = set(trained.corrected)
         if trained.done or trained.paused:
             counter.set_counts(trained.done, trained.planned or None)
         counter.stopped = trained.paused
@@ -275,7 +275,7 @@ class ScriptClient(Client):
         # A real silo's script reads the model from shared memory. Only the other tensors go through the pipe.
         shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
         others = {name: array for name, array in parameters.items() if name not in shared}
-        tensors = {MODEL: others, CORRECTION: call_of(ctx).gradient_terms.correction or {}}
+        tensors = {MODEL: others, CORRECTION: call_of(ctx).gradient_additions.correction or {}}
         return process.ask(
             task, tensors, partial(_copy_tensor, parameters), call_of(ctx).counter, partial(self._note_top, ctx)
         )
@@ -409,7 +409,7 @@ def _needs_optimizer_hooks(ctx: Context) -> bool:
     """Whether the strategy changes the gradients, or needs the number of the optimizer's steps."""
     return (
         bool(ctx.strategy_parameters.get("mu"))
-        or call_of(ctx).gradient_terms.needed
+        or call_of(ctx).gradient_additions.needed
         or strategies.has(ctx.strategy, Trait.STEP_COUNTS)
     )
 

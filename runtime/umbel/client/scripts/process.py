@@ -36,7 +36,7 @@ from umbel.script.messages import (
 )
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 POLL_SECONDS = 0.02  # between two looks at whether the round is about to close
 END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end

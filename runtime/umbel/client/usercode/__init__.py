@@ -14,12 +14,11 @@ memory              memory that two processes share
 control             tells a running call to stop
 requests            the requests and answers
 process             starts the user's process, passes requests to it, and notices its death
-remote              the session's calls, as ordinary methods
+user_code           the session's calls, as ordinary methods
 request_loop        the loop in the user's process
 training_requests   what that loop does in a training job
 question_requests   what it does in a job with a program
 led_rank            one rank of a client that trains by DDP or FSDP
-private_parameters  passes private parameters between the ranks of a client
 shared_imports      lets the silos of a local run share one import of torch
 __main__            the start of the user's process
 """

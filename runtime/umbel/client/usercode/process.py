@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from umbel.client import notices
+from umbel.client.reporting import notices
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message

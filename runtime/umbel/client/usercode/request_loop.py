@@ -13,9 +13,9 @@ from typing import Any
 
 from umbel.client.checked_client import AppError
 from umbel.client.environment.user_process import StartedBy, UserProcess
-from umbel.client.files import DamagedState
 from umbel.client.loader import LoadError, print_cause
-from umbel.client.notices import ROUND, Notices
+from umbel.client.reporting.notices import ROUND, Notices
+from umbel.client.storage.tensor_files import DamagedState
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup
 from umbel.client.usercode.training_requests import TrainingRequests

@@ -25,9 +25,9 @@ class ClientSetup:
     None. ``place``: the fields of a `Place`, for a client with several ranks. ``rendezvous``: an address for their
     libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
     ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
-    `umbel.client.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and does
-    not train. ``table``: the site's settings for reading the dataset. ``shares_exceptions``: the type and the place of
-    an exception may leave the silo.
+    `umbel.client.privacy.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and
+    does not train. ``table``: the site's settings for reading the dataset. ``shares_exceptions``: the type and the
+    place of an exception may leave the silo.
     """
 
     client: str

@@ -15,7 +15,7 @@ from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.scripts.start import SharedModel
-from umbel.client.state import ClientFiles
+from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode import memory, requests
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.led_rank import LedRank

@@ -86,7 +86,7 @@ class QuestionEngine:
         return silo in (self._members or ())
 
     def would_change(self, term: str, value: float) -> bool:
-        """Whether this value in a `TermsChanged` differs from the one in use."""
+        """Whether this value in a `SettingsEdited` differs from the one in use."""
         if term == "gatherSeconds":
             return self._gather != (GATHER_SECONDS if value == ev.UNSET else value)
         in_use = {"activeDeadlineSeconds": self._active_deadline, "timeoutSeconds": self.timeout}
@@ -99,7 +99,7 @@ class QuestionEngine:
             case ev.MembersChanged():
                 self._members = event.silos & self.silos
                 self._connected &= self._members
-            case ev.TermsChanged():
+            case ev.SettingsEdited():
                 self._active_deadline = event.values.get("activeDeadlineSeconds", self._active_deadline)
                 gather = event.values.get("gatherSeconds", self._gather)
                 self._gather = GATHER_SECONDS if gather == ev.UNSET else gather

@@ -20,9 +20,9 @@ from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches, epochs_of
 from umbel.sdk.context import Context, call_of, overwrite, seed_loader
 from umbel.sdk.loaders import is_iterator, length_of, passes_of
-from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
 from umbel.sdk.reported_metrics import Remark, with_declared_names
-from umbel.sdk.steps import TimeUp
+from umbel.sdk.solver_check import UNSEEN_STEPS, is_normalized
+from umbel.sdk.step_counter import TimeUp
 
 Train = Callable[..., Any]  # (model, batches) or (model, batches, ctx)
 Evaluate = Callable[..., Mapping[str, float]]
@@ -76,7 +76,7 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
 def refuse_proximal(ctx: Context) -> None:
     """Raises Unsupported if the strategy needs the proximal term or another one, because this adapter cannot add it to
     an optimizer's steps."""
-    if call_of(ctx).gradient_terms.needed:
+    if call_of(ctx).gradient_additions.needed:
         raise Unsupported(
             f"this adapter cannot add to the gradients what {ctx.strategy} needs; write an umbel.Client with "
             "umbel.Proximal, or `strategy: {name: FedAvg}`"

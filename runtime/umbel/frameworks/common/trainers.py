@@ -9,7 +9,7 @@ from typing import Any
 from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import StepCounter, TimeUp
+from umbel.sdk.step_counter import StepCounter, TimeUp
 
 
 def delegate_steps(counter: StepCounter) -> None:

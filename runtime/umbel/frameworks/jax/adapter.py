@@ -17,10 +17,10 @@ from umbel.frameworks.inferred.jax_optimizers import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context, call_of
-from umbel.sdk.local_solver import is_normalized
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals, sequence
+from umbel.sdk.solver_check import is_normalized
 
 BUFFER_COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
 ARRAYS = (jax.Array, np.ndarray, np.generic)

@@ -24,10 +24,10 @@ from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Unsupported, Update
 from umbel.sdk.context import Context, call_of, changed, overwrite, rehearsing
-from umbel.sdk.local_solver import SolverCheck, is_normalized
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
+from umbel.sdk.solver_check import SolverCheck, is_normalized
 
 Loaded = TypeVar("Loaded", bound=keras.Model)
 

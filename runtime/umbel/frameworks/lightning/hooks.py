@@ -35,7 +35,7 @@ from umbel.frameworks.inferred.lightning.stale_reads import EarlierMetrics
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.steps import SAME_ROWS
+from umbel.sdk.step_counter import SAME_ROWS
 
 UNLIMITED = -1
 OWN_STEP = Remark(

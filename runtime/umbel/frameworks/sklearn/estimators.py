@@ -17,8 +17,8 @@ from umbel.frameworks.inferred.unsaved_values import noticing
 from umbel.frameworks.sklearn import columns, fitted_state
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, call_of
-from umbel.sdk.local_solver import SolverCheck, SolverSettings
 from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
 
 def lacks_warm_start(estimator: Any) -> bool:

@@ -234,19 +234,19 @@ class TorchClient(Adapter):
 
         # What the strategy adds to each gradient: FedProx's μ·(w − anchor), and a correction such as SCAFFOLD's.
         mu = float(ctx.strategy_parameters.get("mu", 0.0))
-        terms = call_of(ctx).gradient_terms
-        terms.used = True
-        anchor = managed.key_by_tensor(terms.anchor or {})
-        correction = managed.key_by_tensor(terms.correction or {})
+        additions = call_of(ctx).gradient_additions
+        additions.used = True
+        anchor = managed.key_by_tensor(additions.anchor or {})
+        correction = managed.key_by_tensor(additions.correction or {})
         # The strategy's callback runs after each optimizer step, on the module's weights, and not after each batch.
         call_of(ctx).counter.after_step = None
-        after_step = partial(managed.call_with_weights, terms.after_step) if terms.after_step else None
+        after_step = partial(managed.call_with_weights, additions.after_step) if additions.after_step else None
 
         optimizers = self._optimizers(ctx)
         rehearse = partial(self._rehearse, parameters, ctx)
         with (
             optimizers.carried(self._state, ctx, rehearse, shared=self._client_token is not None),
-            OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step, ctx) as steps,
+            OptimizerSteps(module, mu, anchor, correction, additions.plain_rate, after_step, ctx) as steps,
         ):
             epochs = self._epochs(ctx) if dp_sgd is None else self._epochs_of(dp_sgd.batches, ctx)
             for epoch_index, epoch in enumerate(epochs):
@@ -263,14 +263,14 @@ class TorchClient(Adapter):
         if dp_sgd is not None:
             dp_sgd.finish()
 
-        if (mu or terms.needed) and not steps.done and managed.differs_from(parameters):
+        if (mu or additions.needed) and not steps.done and managed.differs_from(parameters):
             raise Unsupported(f"`train` changed the weights itself, so {ctx.strategy} {NO_OPTIMIZER}")
         arrays = managed.export_arrays()
         call_of(ctx).report.optimizers_idle = not (steps.done or steps.foreign)
         # SCAFFOLD and FedNova divide by the optimizer's steps, which gradient accumulation makes fewer than batches.
-        if steps.done and (terms.plain_rate is not None or strategies.has(ctx.strategy, Trait.STEP_COUNTS)):
+        if steps.done and (additions.plain_rate is not None or strategies.has(ctx.strategy, Trait.STEP_COUNTS)):
             call_of(ctx).counter.recount(steps.max_per_parameter)
-        terms.corrected.update(managed.received_names(steps.corrected))
+        additions.corrected.update(managed.received_names(steps.corrected))
         call_of(ctx).report.add(*self._collect_remarks(managed, seed, ctx))
         return Update(arrays | managed.constants(parameters), metrics)
 
@@ -327,7 +327,7 @@ class TorchClient(Adapter):
         if (
             copied_back
             and not stepped_module()
-            and (ctx.strategy_parameters.get("mu") or call_of(ctx).gradient_terms.needed)
+            and (ctx.strategy_parameters.get("mu") or call_of(ctx).gradient_additions.needed)
         ):
             raise Unsupported(f"`train` trained a module of its own; {ctx.strategy} needs the one that it got")
         return metrics
@@ -374,6 +374,7 @@ class TorchClient(Adapter):
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token).eval()
+        dp_sgd = call_of(ctx).dp_sgd
         # `evaluate` may step a scheduler such as ReduceLROnPlateau. A trainer has done that while it trained.
         scheduler_steps_count = not (self._uses_trainer or self._in_training_loss or dp_sgd)
         with (
@@ -383,7 +384,6 @@ class TorchClient(Adapter):
         ):
             managed.load(parameters)  # last, because an object in ``keep`` may contain the module
             try:
-                dp_sgd = call_of(ctx).dp_sgd
                 if dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)
                     return evaluate_per_example(evaluate, batches, dp_sgd.metrics, self._persons)

@@ -21,7 +21,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook, register_op
 
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
-from umbel.sdk.local_solver import SolverCheck, SolverSettings
+from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
 
 def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:

@@ -18,7 +18,7 @@ from umbel.frameworks.inferred.transformers.trainer_callbacks import own_callbac
 from umbel.sdk.batches import unwrapped
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
-from umbel.sdk.steps import SAME_ROWS, StepCounter
+from umbel.sdk.step_counter import SAME_ROWS, StepCounter
 
 # accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
 STEP_STRIDE = 1_009

@@ -11,7 +11,15 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from umbel.manifest import strategies
-from umbel.manifest.checks import compatibility, initial_evaluation, preparation, programs, protection, roles, scripts
+from umbel.manifest.checks import (
+    compatibility,
+    initial_evaluation,
+    preparation,
+    privacy_conflicts,
+    programs,
+    roles,
+    scripts,
+)
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.job import FederatedJob, Spec
@@ -282,7 +290,7 @@ CHECKS = (
     _model,
     _server,
     _tracking,
-    protection.refusals,
+    privacy_conflicts.refusals,
     programs.refusals,
     preparation.refusals,
     scripts.refusals,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.manifest.checks.compatibility import Setting
+from umbel.manifest.checks.privacy_conflicts import NOISE, Exclusion
 from umbel.manifest.checks.programs import LEAVE_OUT, NO_ROUNDS, PROGRAM
-from umbel.manifest.checks.protection import NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.job import Spec
 

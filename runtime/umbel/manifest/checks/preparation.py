@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterator
 
 from umbel.manifest.checks.compatibility import POOL, Setting
-from umbel.manifest.checks.protection import NOISE, Exclusion
+from umbel.manifest.checks.privacy_conflicts import NOISE, Exclusion
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields.job import Spec
 from umbel.manifest.fields.prepare import Prepare

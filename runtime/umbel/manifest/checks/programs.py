@@ -13,7 +13,7 @@ from pydantic.alias_generators import to_snake
 
 from umbel.manifest.checks import analysis as analysis_checks
 from umbel.manifest.checks.compatibility import POOL, PRIVATE_PARAMETERS, Setting, equals
-from umbel.manifest.checks.protection import NOISE, Exclusion
+from umbel.manifest.checks.privacy_conflicts import NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.job import Spec

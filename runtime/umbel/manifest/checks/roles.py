@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.manifest.checks.compatibility import ONLY_EVALUATES, PRIVATE_PARAMETERS, TEST_SILOS, Setting
+from umbel.manifest.checks.privacy_conflicts import MASKS, NOISE, Exclusion
 from umbel.manifest.checks.programs import PROGRAM
-from umbel.manifest.checks.protection import MASKS, NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.job import Spec
 from umbel.manifest.preparation import asks

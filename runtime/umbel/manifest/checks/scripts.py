@@ -14,7 +14,7 @@ from pydantic.alias_generators import to_snake
 from umbel.common.script_command import DATA, STAND_IN, ScriptCommand
 from umbel.manifest import strategies
 from umbel.manifest.checks.compatibility import ONLY_EVALUATES, QUORUM_SILOS, Setting, equals
-from umbel.manifest.checks.protection import Exclusion
+from umbel.manifest.checks.privacy_conflicts import Exclusion
 from umbel.manifest.errors import Fault, kind
 from umbel.manifest.fields.config import SCALARS
 from umbel.manifest.fields.job import Spec

@@ -18,7 +18,7 @@ from umbel.frameworks.common.adapter import MISCOUNTED
 from umbel.job import FederatedJob
 from umbel.runner.tables import Tables
 from umbel.sdk.api import Client, Unsuitable
-from umbel.sdk.steps import NO_PLAN, TRIAL_STEPS, StepCounter
+from umbel.sdk.step_counter import NO_PLAN, TRIAL_STEPS, StepCounter
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines

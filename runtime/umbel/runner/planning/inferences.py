@@ -15,10 +15,10 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from umbel.client import notices
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
 from umbel.client.initial import make
 from umbel.client.loader import load
+from umbel.client.reporting import notices
 from umbel.common.processes import lifeline
 from umbel.errors import CliError, described
 from umbel.frameworks.common.adapter import Adapter

@@ -11,7 +11,7 @@ from pathlib import Path
 from umbel.client.eligibility.read import read_rules
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
-from umbel.manifest.checks.protection import DP_SGD
+from umbel.manifest.checks.privacy_conflicts import DP_SGD
 from umbel.manifest.read import mapping, with_rounds
 from umbel.runner import datasets
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from umbel.client.best_personal import BEST
-from umbel.client.files import write_tensors
+from umbel.client.storage.best_personal import BEST
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.api import Client
 from umbel.sdk.data_names import file_metadata

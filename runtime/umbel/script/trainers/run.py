@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any
 
 from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writing
+from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Checkpoint, Nothing, Validated
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
-from umbel.script.silo_link import SiloLink
 from umbel.script.weights import Weights
 
 TRAINER = "trainer"  # the trainer's own checkpoint, in ours
@@ -51,7 +51,7 @@ class TrainerRun(ScriptRun):
 
     def __init__(
         self,
-        silo: SiloLink,
+        client: ClientLink,
         *,
         is_test_silo: bool,
         examples: int | None,
@@ -59,7 +59,7 @@ class TrainerRun(ScriptRun):
         steps: int | None,
         keep: Sequence[Any],
     ) -> None:
-        super().__init__(silo)
+        super().__init__(client)
         self.is_test_silo = is_test_silo
         self.round_steps = steps
         self.resumed: Path | None = None
@@ -69,16 +69,16 @@ class TrainerRun(ScriptRun):
         self._repeated_steps = math.inf  # where a deadline had cut short the round that a restart repeats
         self.has_exchanged = False
         self.is_capped = False
-        self._repeats_round = bool(silo.resumed and not silo.resumed.at_top)
-        if silo.resumed:
-            self._folder = silo.resumed.folder
-            self._repeated_steps = silo.resumed.steps or math.inf
-            self._closed_before_restart = silo.resumed.closing
+        self._repeats_round = bool(client.resumed and not client.resumed.at_top)
+        if client.resumed:
+            self._folder = client.resumed.folder
+            self._repeated_steps = client.resumed.steps or math.inf
+            self._closed_before_restart = client.resumed.closing
             self.resumed = self._folder / TRAINER
 
     @property
     def reads_sample(self) -> bool:
-        return self._silo.reads_sample
+        return self._client.reads_sample
 
     @property
     def has_open_round(self) -> bool:
@@ -106,12 +106,12 @@ class TrainerRun(ScriptRun):
             self._model.load()
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
             # The trainer may have loaded its best or averaged weights at its end.
-            if self._silo.task.plain_mean:
+            if self._client.task.plain_mean:
                 self._run_closing_round({})
             else:
-                self._silo.remark("unsent", NO_CLOSING)
+                self._client.remark("unsent", NO_CLOSING)
 
-    def hand_over(self) -> SiloLink:
+    def hand_over(self) -> ClientLink:
         raise ScriptError("`attach` is called a second time; a script has one trainer")
 
     def rounds(self, *_: Any) -> Iterator[Any]:
@@ -124,9 +124,9 @@ class TrainerRun(ScriptRun):
 
     def check_ranks(self, used: int, remedy: str) -> None:
         """Raises ScriptError unless the trainer uses exactly the ranks that the silo has started."""
-        if used != self._silo.ranks:
+        if used != self._client.ranks:
             raise ScriptError(
-                f"the trainer's number of ranks is {used}, but Umbel has started {self._silo.ranks} here (by --ranks "
+                f"the trainer's number of ranks is {used}, but Umbel has started {self._client.ranks} here (by --ranks "
                 f"or the resource umbel.dev/tasks, and at the server always 1); {remedy}"
             )
 
@@ -141,7 +141,7 @@ class TrainerRun(ScriptRun):
             if not (torch and isinstance(data, torch.utils.data.DataLoader)):
                 return len(data)
             is_batched = data.batch_size is not None  # otherwise its own sampler or dataset makes the batches
-            if is_batched and self._silo.ranks > 1:
+            if is_batched and self._client.ranks > 1:
                 # With any other sampler, it is unknown whether the dataset is the rank's part or the whole.
                 if isinstance(data.sampler, torch.utils.data.DistributedSampler):
                     # Lightning wraps a script's own sampler as this one's dataset, which may then be a subset.
@@ -187,7 +187,7 @@ class TrainerRun(ScriptRun):
         is_resuming = bool(self.resumed)
         if is_resuming:
             self.resumed = None
-            self._kept.restore(self._folder, self._silo)
+            self._kept.restore(self._folder, self._client)
             self._notice("resumed")
             if self._repeats_round:
                 # The round is committed. The same steps bring optimizer and schedulers to where they were.
@@ -206,13 +206,13 @@ class TrainerRun(ScriptRun):
             self._save_top(save)
 
     def _save_top(self, save: Callable[[Path], object]) -> None:
-        self._folder = self._silo.gather(new_folder(self._silo.checkpoints))[0]  # all ranks write into one
+        self._folder = self._client.gather(new_folder(self._client.checkpoints))[0]  # all ranks write into one
         # The position is not used, since the trainer's own checkpoint has it.
-        save_kept = self._kept.saver(LoopPosition(0, 0), self._silo, self._folder)
+        save_kept = self._kept.saver(LoopPosition(0, 0), self._client, self._folder)
         save_kept()
         with writing(self._folder):
             save(self._folder / TRAINER)
-        self._silo.gather(None)  # the folder is complete once every rank is here
+        self._client.gather(None)  # the folder is complete once every rank is here
         self._offer_top(self._folder)
 
     def step(self) -> bool:
@@ -228,7 +228,7 @@ class TrainerRun(ScriptRun):
                 return False
             case Work.DISCARDED if current.done >= self._step_limit:
                 current.work = Work.SKIPPED
-            case Work.COUNTS if current.done >= self._step_limit or self._silo.is_stopped():
+            case Work.COUNTS if current.done >= self._step_limit or self._client.is_stopped():
                 self._pause(current)
                 self._step_limit = self._allowed_steps(current)
         return current.work is Work.SKIPPED
@@ -244,7 +244,7 @@ class TrainerRun(ScriptRun):
         if self._stage in (Stage.BEFORE_LOOP, Stage.IN_LOOP):
             raise ScriptError("`exchange` is called before the trainer's end; `attach` exchanges by itself until then")
         if self._stage is Stage.CLOSED:
-            if self._silo.task.kind != "finish" and self._model.has_changed():
+            if self._client.task.kind != "finish" and self._model.has_changed():
                 raise ScriptError(CLOSED)
         elif not self.is_test_silo:
             self._run_closing_round(self._check_metrics("exchange", metrics))
@@ -257,7 +257,7 @@ class TrainerRun(ScriptRun):
 
         Call it before `begin_round`. The silo ends this process afterward, and starts another one for round 1.
         """
-        is_due = self._silo.task.kind == "evaluate" and self._silo.task.round == 0
+        is_due = self._client.task.kind == "evaluate" and self._client.task.round == 0
         if is_due:
             self.begin_test()
         return is_due
@@ -266,7 +266,7 @@ class TrainerRun(ScriptRun):
         """In a test silo, answers the last task if the validation has not. Returns whether another model waits."""
         if self._epoch is not Epoch.REPORTED:
             self._answer_evaluations(Nothing())
-        return self._silo.task.kind == "evaluate"
+        return self._client.task.kind == "evaluate"
 
     def begin_test(self) -> None:
         """Loads the task's model, for a validation without a training before it."""
@@ -281,7 +281,7 @@ class TrainerRun(ScriptRun):
     def average_over_ranks(self, logged: Mapping[str, Any]) -> dict[str, float]:
         """Returns the job's metrics for the whole silo, if each rank has validated an equal part of its examples."""
         local_values = {key: float(value) for key, value in logged.items() if self._find_job_metric(key)}
-        by_rank = self._silo.gather(local_values)
+        by_rank = self._client.gather(local_values)
         if any(values.keys() != by_rank[0].keys() for values in by_rank):
             raise ScriptError("the ranks log different metrics; log those of the job at every rank")
         return {key: sum(values[key] for values in by_rank) / len(by_rank) for key in by_rank[0]}
@@ -291,7 +291,7 @@ class TrainerRun(ScriptRun):
         names = {key: name for key in logged if (name := self._find_job_metric(key))}
         if not names:
             if self._epoch is not Epoch.REPORTED:
-                self._silo.remark("no metrics", NO_METRICS)
+                self._client.remark("no metrics", NO_METRICS)
             return {}
         values = self.report(examples, {name: logged[key] for key, name in names.items()})
         return {key: values[name] for key, name in names.items()}
@@ -305,16 +305,16 @@ class TrainerRun(ScriptRun):
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
         if not self.is_test_silo:
             super()._answer_evaluations(answer)
-        elif self._silo.task.kind == "evaluate":  # the next one is that of another model
-            self._silo.answer(answer)
+        elif self._client.task.kind == "evaluate":  # the next one is that of another model
+            self._client.answer(answer)
 
     def _find_job_metric(self, key: str) -> str:
         """Returns the job's name for a logged metric, such as "loss" for "val_loss"; empty if it has none."""
         name = next((key.removeprefix(prefix) for prefix in PREFIXES if key.startswith(prefix)), "")
-        return name if name in self._silo.task.metrics else ""
+        return name if name in self._client.task.metrics else ""
 
     def remark(self, about: str, text: str) -> None:
-        self._silo.remark(about, text)
+        self._client.remark(about, text)
 
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         # The folder was written at the top of the round, so nothing is left to save.

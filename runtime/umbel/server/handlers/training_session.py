@@ -16,11 +16,14 @@ from umbel.common.protocol_features import (
     COLUMNS,
     COMPARES_CODE,
     COUNTS_PARTICIPATIONS,
+    ENCODED_MODELS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
+    MODEL_DIFFERENCES,
+    ZSTD,
 )
 from umbel.job import FederatedJob
-from umbel.manifest.checks.protection import BOUND
+from umbel.manifest.checks.privacy_conflicts import BOUND
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT

@@ -11,7 +11,7 @@ import pytest
 import torch
 
 import umbel
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 
 from ..framework_scripts import HuggingFace, Lightning, unfreezing
 from ..silo import Silo
@@ -68,7 +68,7 @@ def check_the_terms_of_a_strategy_are_copied_once_a_round():
     def trained(device):
         silo = Silo(with_sgd(device), strategy_parameters={"mu": 0.5})
         correction = {name: np.full_like(array, 0.1) for name, array in silo.model.items()}
-        silo.settings["gradient_terms"] = GradientTerms(correction=correction, plain_rate=0.05)
+        silo.settings["gradient_additions"] = GradientAdditions(correction=correction, plain_rate=0.05)
         before = torch.ops.second_device.uploaded_bytes()
         silo.train()
         return silo.model, torch.ops.second_device.uploaded_bytes() - before

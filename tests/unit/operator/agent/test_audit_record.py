@@ -18,9 +18,9 @@ from unit.operator.agent.at_work import Hub, at_work, said, signed, until
 from unit.operator.agent.silo import IMAGE, NAME, UID, World, client, ended, federated_client, pod, site_file
 from unit.operator.agent.test_privacy import Silo, noisy, policy
 
-from umbel.client import sent_rounds
-from umbel.client.protection import Protection
-from umbel.client.running_task import RunningTask
+from umbel.client.privacy.protection import Protection
+from umbel.client.reporting import sent_rounds
+from umbel.client.work.running_task import RunningTask
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.wire import umbel_pb2 as pb

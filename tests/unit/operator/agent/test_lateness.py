@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from umbel.client.lateness import FILE, Lateness
+from umbel.client.reporting.lateness import FILE, Lateness
 from umbel_operator import kube, logs
 from umbel_operator.agent import lateness
 from umbel_operator.agent.backends.local import directory

@@ -11,8 +11,8 @@ import pytest
 from unit.operator.agent.silo import client, site_file
 from unit.operator.agent.test_privacy import MASKED, PLAIN, policy
 
-from umbel.client.protection import Protection
-from umbel.client.reconnect_loop import NotApproved
+from umbel.client.connection.member import NotApproved
+from umbel.client.privacy.protection import Protection
 from umbel.common.protocol_features import BY_SILO
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context

@@ -10,7 +10,7 @@ import pytest
 from unit.operator.agent.silo import client, site_file
 from unit.operator.agent.test_privacy import MASKED, PLAIN, policy
 
-from umbel.client.reconnect_loop import RefusedError
+from umbel.client.connection.member import RefusedError
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context
 from umbel.wire import umbel_pb2 as pb

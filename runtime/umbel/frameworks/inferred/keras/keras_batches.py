@@ -14,7 +14,7 @@ import keras
 
 from umbel.sdk.batches import Batches, unwrapped
 from umbel.sdk.loaders import BatchWindow, length_of, may_be_ordered
-from umbel.sdk.steps import SAME_ROWS
+from umbel.sdk.step_counter import SAME_ROWS
 
 DEFAULT_BATCH_SIZE = 32  # of `fit`
 # From 3.16 on, shuffle=True is seeded by a count of epochs that begins again in each `fit`.

@@ -13,7 +13,7 @@ from typing import Any
 
 import keras
 
-from umbel.sdk.local_solver import SolverSettings
+from umbel.sdk.solver_check import SolverSettings
 
 BASE: Any = next(kind for kind in keras.optimizers.Optimizer.__mro__ if "iterations" in vars(kind))
 APPLY = BASE.apply

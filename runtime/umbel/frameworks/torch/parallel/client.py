@@ -27,7 +27,7 @@ from umbel.sdk.arrays import as_array
 from umbel.sdk.batches import Batches
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, call_of, changed
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.loaders import length_of
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, as_float
@@ -72,7 +72,7 @@ class ParallelClient(TorchClient, LedClient):
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         if ctx.world_size == 1:
             return super().fit(parameters, ctx)
-        if call_of(ctx).gradient_terms.after_step is not None:
+        if call_of(ctx).gradient_additions.after_step is not None:
             raise Unsupported(
                 f"{ctx.strategy} reads the whole model after each step; use one rank, or another strategy"
             )
@@ -113,7 +113,7 @@ class ParallelClient(TorchClient, LedClient):
     def follow(self, ctx: Context) -> None:
         while (request := self._connect(ctx).broadcast(source=0)) is not None:
             state = {name: as_array(tensor) for name, tensor in request["state"].items()}
-            call = Call(gradient_terms=GradientTerms(*request["terms"]))
+            call = Call(gradient_additions=GradientAdditions(*request["terms"]))
             arguments = () if request["method"] == "num_examples" else (request["parameters"],)
             getattr(self, request["method"])(*arguments, changed(ctx, call, state=state, **request["context"]))
 
@@ -230,13 +230,13 @@ class ParallelClient(TorchClient, LedClient):
 
 def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
     """Describes a call to the other ranks. Of the model and of the algorithm's terms, it has only the names."""
-    terms = call_of(ctx).gradient_terms
+    additions = call_of(ctx).gradient_additions
     settings = {name: float(value) for name, value in ctx.strategy_parameters.items()}
-    names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (terms.anchor, terms.correction)]
+    names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (additions.anchor, additions.correction)]
     return {
         "method": method,
         "parameters": dict.fromkeys(parameters),
-        "terms": [*names, terms.plain_rate],
+        "terms": [*names, additions.plain_rate],
         "state": {name: as_tensor(np.array(array)) for name, array in ctx.state.items()},
         "context": {
             "round": ctx.round,

@@ -6,12 +6,13 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
-from umbel.client import explanations, notices, progress
-from umbel.client.aggregation import SiloAggregation
-from umbel.client.current_session import CurrentLink, Link
-from umbel.client.running_task import RunningTask
-from umbel.client.usercode.remote import UserCode
+from umbel.client.connection.current_link import CurrentLink, Link
+from umbel.client.privacy.silo_aggregation import SiloAggregation
+from umbel.client.reporting import explanations, notices, progress
+from umbel.client.usercode.user_code import UserCode
+from umbel.client.work.running_task import RunningTask
 from umbel.common.backoff import Backoff
+from umbel.common.protocol_features import ZSTD
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire import zstd

@@ -12,8 +12,8 @@ import json
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
-from umbel.client import ending
-from umbel.client.messages import hello
+from umbel.client.connection.messages import hello
+from umbel.client.reporting import ending
 from umbel.common import files
 from umbel.common.failure import FILE, Failure
 from umbel.wire import failures

@@ -20,11 +20,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import ClassVar
 
-from umbel.client import progress
-from umbel.client.current_session import CurrentLink, Link
+from umbel.client.connection.current_link import CurrentLink, Link
+from umbel.client.connection.messages import hello
 from umbel.client.eligibility.rest import Rest
-from umbel.client.messages import hello
-from umbel.client.protection import Protection
+from umbel.client.privacy.protection import Protection
+from umbel.client.reporting import progress
 from umbel.common.backoff import Backoff
 from umbel.errors import UmbelError
 from umbel.wire import umbel_pb2 as pb

@@ -11,7 +11,7 @@ from typing import Any
 
 
 @dataclass
-class GradientTerms:
+class GradientAdditions:
     """The terms that an algorithm asks a client to add to its gradients, and a record of whether the client did.
 
     Attributes:

@@ -35,8 +35,8 @@ OWN_RANKS = (
 )
 
 
-class SiloLink:
-    """The connection to the silo. ``task`` is the one that the script has to answer next.
+class ClientLink:
+    """The connection to the client. ``task`` is the one that the script has to answer next.
 
     Attributes:
         at_loop: Is called when the script has reached its loop.
@@ -73,14 +73,14 @@ class SiloLink:
                 raise ScriptError(OWN_RANKS)
         for name, array in tensors:
             if isinstance(answer, Trained) and name in self.shared:
-                with np.errstate(all="ignore"):  # the silo refuses what is not finite
+                with np.errstate(all="ignore"):  # the client refuses what is not finite
                     np.copyto(self.shared[name], array, casting="unsafe")
             else:
                 self.send(NamedArray(name, array))
         sys.stdout.flush()  # the process may be ended while it waits
         self.before_waiting()
         self.send(answer)
-        # The answer goes first, so that the silo uploads the update while the checkpoint is written.
+        # The answer goes first, so that the client uploads the update while the checkpoint is written.
         if save:
             save()
             self.send(SAVED)
@@ -90,7 +90,7 @@ class SiloLink:
     def fetch(self, which: str) -> Iterator[tuple[str, Any]]:
         """Yields the tensors of the task's MODEL or CORRECTION. Copy them: they may be views of shared memory."""
         self.send(which)
-        yield from iter(self._receive, None)  # until the silo sends None
+        yield from iter(self._receive, None)  # until the client sends None
         if which == MODEL:
             yield from self.shared.items()
 
@@ -107,7 +107,7 @@ class SiloLink:
 
     def is_stopped(self) -> bool:
         """Whether the round is about to close."""
-        # During a training the silo sends only STOP unasked, so a waiting message need not be read.
+        # During a training the client sends only STOP unasked, so a waiting message need not be read.
         self._stopped = self._stopped or bool(self._poll.poll(0))
         return self._stopped
 
@@ -116,7 +116,7 @@ class SiloLink:
         try:
             while isinstance(message := self._connection.recv(), str) and message == STOP:
                 self._stopped = True
-        except (EOFError, OSError):  # the silo is gone, and the script must not catch that and go on
+        except (EOFError, OSError):  # the client is gone, and the script must not catch that and go on
             os._exit(1)
         return message
 

@@ -6,10 +6,10 @@ import asyncio
 import logging
 import time
 
-from umbel.client import explanations, notices
-from umbel.client.lateness import Lateness
-from umbel.client.running_task import RunningTask
-from umbel.client.usercode.remote import UserCode
+from umbel.client.reporting import explanations, notices
+from umbel.client.reporting.lateness import Lateness
+from umbel.client.usercode.user_code import UserCode
+from umbel.client.work.running_task import RunningTask
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")

@@ -7,18 +7,19 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from umbel.client import own_metrics, preflight
-from umbel.client.code_check import CodeCheck
-from umbel.client.current_session import Link
+from umbel.client.connection import preflight
+from umbel.client.connection.code_check import CodeCheck
+from umbel.client.connection.current_link import Link
+from umbel.client.connection.member import Member, NotApproved, RefusedError, Timing
+from umbel.client.connection.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
-from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
-from umbel.client.model_record import store_record
-from umbel.client.progress import RoundProgress
-from umbel.client.protection import Protection
-from umbel.client.reconnect_loop import Member, NotApproved, RefusedError, Timing
-from umbel.client.tasks import TaskRunner
-from umbel.client.usercode.remote import UserCode
+from umbel.client.privacy.protection import Protection
+from umbel.client.reporting import own_metrics
+from umbel.client.reporting.progress import RoundProgress
+from umbel.client.storage.model_record import store_record
+from umbel.client.usercode.user_code import UserCode
+from umbel.client.work.task_runner import TaskRunner
 from umbel.common.patience import patience_seconds
 from umbel.common.protocol_features import BUFFER_VALUES, COLUMNS, COMPARES_CODE, FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.privacy.participations import CountUnusable

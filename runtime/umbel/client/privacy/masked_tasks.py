@@ -21,12 +21,13 @@ from pathlib import Path
 
 from umbel.aggregation import checks
 from umbel.aggregation.fixed_point import Words
-from umbel.client import explanations, notices, privacy_file
-from umbel.client.current_session import Link
-from umbel.client.notices import Notices
-from umbel.client.running_task import Reply, RunningTask
-from umbel.client.transfer import Transfer
+from umbel.client.connection.current_link import Link
+from umbel.client.privacy import privacy_file
+from umbel.client.reporting import explanations, notices
+from umbel.client.reporting.notices import Notices
 from umbel.client.usercode.process import CodeFault
+from umbel.client.work.running_task import Reply, RunningTask
+from umbel.client.work.transfer import Transfer
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
 from umbel.common.protocol_features import CARRIES, CENSUS, SECURE_AGGREGATION

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
-from umbel.client.files import read_tensors, write_tensors
+from umbel.client.storage.tensor_files import read_tensors, write_tensors
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
 from umbel.tensors.layout import FILE_METADATA, Array

@@ -22,7 +22,7 @@ from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
 from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
 from umbel.core import topk_error_feedback
 from umbel.core.between_steps import StepOverride, StepRecorder
-from umbel.core.caller import MODEL, UserTaskWorker
+from umbel.core.caller import MODEL, Caller
 from umbel.core.silo_state import ADAPTER, ALGORITHM, PERSONAL, PERSONAL_ADAPTER, State, part, with_part
 from umbel.core.task_batch import Bytes, FailedCall, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Unsuitable
@@ -34,7 +34,7 @@ from umbel.tensors.layout import FLOATS
 class AlgorithmSilo:
     """The `Silo` that an algorithm's client-side logic sees during one task."""
 
-    def __init__(self, algorithm: Algorithm, caller: UserTaskWorker, difference: Difference, batch: TaskBatch) -> None:
+    def __init__(self, algorithm: Algorithm, caller: Caller, difference: Difference, batch: TaskBatch) -> None:
         self._algorithm = algorithm
         self._caller = caller
         self._difference = difference

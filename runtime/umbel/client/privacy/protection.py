@@ -11,12 +11,14 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from umbel.aggregation.release import Reducer
-from umbel.client import messages, notices, privacy_file, sent_rounds
-from umbel.client.aggregation import PlainAggregation, SiloAggregation
-from umbel.client.current_session import Link
-from umbel.client.explanations import too_few_for_results
-from umbel.client.running_task import Reply, RunningTask
-from umbel.client.transfer import Transfer
+from umbel.client.connection import messages
+from umbel.client.connection.current_link import Link
+from umbel.client.privacy import privacy_file
+from umbel.client.privacy.silo_aggregation import PlainAggregation, SiloAggregation
+from umbel.client.reporting import notices, sent_rounds
+from umbel.client.reporting.explanations import too_few_for_results
+from umbel.client.work.running_task import Reply, RunningTask
+from umbel.client.work.transfer import Transfer
 from umbel.common.failure import DATA, Failure
 from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION
 from umbel.common.script_command import STAND_IN
@@ -87,7 +89,7 @@ class Protection:
                 declared_loss=approved.declared_loss,
             )
         if file and terms and terms.secure_aggregation:
-            from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
+            from umbel.client.privacy.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
             self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding, terms=terms)
         self.features = [EXAMPLE_PRIVACY] if self.noise else []

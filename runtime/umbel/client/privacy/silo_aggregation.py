@@ -1,7 +1,7 @@
 """How a silo's results reach the server's sums: in the clear, or under secure aggregation.
 
 `Protection` chooses the implementation once, from the terms that the silo has approved. The session and the tasks then
-make the same calls in both cases. The secure implementation is in `umbel.client.masked_tasks`.
+make the same calls in both cases. The secure implementation is in `umbel.client.privacy.masked_tasks`.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from umbel.client.current_session import Link
-    from umbel.client.running_task import Reply, RunningTask
-    from umbel.client.transfer import Transfer
+    from umbel.client.connection.current_link import Link
+    from umbel.client.work.running_task import Reply, RunningTask
+    from umbel.client.work.transfer import Transfer
     from umbel.core.questions.answering import Answer
     from umbel.wire import umbel_pb2 as pb
 

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
-from umbel.client import sent_rounds
-from umbel.client.notices import failing
+from umbel.client.reporting import sent_rounds
+from umbel.client.reporting.notices import failing
 from umbel.common.files import replace
 
 log = logging.getLogger("umbel.client")
