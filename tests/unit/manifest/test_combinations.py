@@ -14,7 +14,7 @@ from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS
 from api.crds import job, refusals
 from unit.operator.hub.world import World
 
-from umbel.manifest.checks import compatibility, consistency, initial_evaluation, preparation, roles
+from umbel.manifest.checks import compatibility, consistency, initial_evaluation, preparation, privacy_conflicts, roles
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import Part
 
