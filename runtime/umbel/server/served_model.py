@@ -20,6 +20,7 @@ from functools import partial
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.common.protocol_features import ENCODED_MODELS
 from umbel.sizing.buffers import LARGE_BYTES
 from umbel.tensors import codecs
 from umbel.tensors.layout import Allocate, Layout
@@ -67,7 +68,7 @@ class ServedModel:
 
     def agree(self, features: Collection[str]) -> str:
         """Returns the codec for a client with these features. Every later version is made in that form too."""
-        codec = codecs.agreed(self.codec, features, self.layout) if codecs.ENCODED_MODELS in features else ""
+        codec = codecs.agreed(self.codec, features, self.layout) if ENCODED_MODELS in features else ""
         self._codecs |= {codec}
         return codec
 

@@ -113,5 +113,5 @@ def test_a_raised_timeout_is_not_called_too_short() -> None:
     round_without_s3(play)
     round_without_s3(play)
     assert "raise" in warned(play)[SILOS_MISSING]
-    play.tell(ev.TermsChanged({"timeoutSeconds": 2 * TIMEOUT}))
+    play.tell(ev.SettingsEdited({"timeoutSeconds": 2 * TIMEOUT}))
     assert "raise" not in warned(play)[SILOS_MISSING]

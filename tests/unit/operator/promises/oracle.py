@@ -65,7 +65,7 @@ class EngineServer:
     def take_terms(self, terms: ServerTerms) -> None:
         self.terms = terms
         values = {"total": terms.total, "updates": terms.updates, "timeoutSeconds": terms.timeouts["timeoutSeconds"]}
-        self.play.tell(ev.TermsChanged(values))
+        self.play.tell(ev.SettingsEdited(values))
         self.play.tell(ev.MembersChanged(terms.members))
 
     def tick(self, running_clients: set[str]) -> None:
