@@ -37,6 +37,7 @@ class LocalRun(Place):
         facts = json.loads((self.run.path / "run.json").read_text())
         warnings = re.findall(r"^warning: (.*)", self.run.said(), re.MULTILINE)
         warnings += re.findall(r"^.* lacked a late silo.*", self.run.said(), re.MULTILINE)
+        warnings += [warning for warning in facts["warnings"] if "lacked a silo" in warning]
         result = result_in(self.run.path / "result.json") or result_in(self.run.path / "model.safetensors")
         initial = self.run.path / "server/state/initial.jsonl"
         initial_loss = json.loads(initial.read_text())["evaluate"]["loss"] if initial.exists() else None

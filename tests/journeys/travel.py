@@ -103,6 +103,7 @@ def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) 
     assert any(last_silo in warning for warning in found.warnings) == journey.lacks_a_silo
     late = [warning for warning in found.warnings if "lacked a late silo" in warning]
     assert bool(late) == (journey.event == "slow-validation")
+    assert any("lacked a silo" in warning for warning in found.warnings) == journey.lacks_a_silo
     if journey.place != "simulate":
         assert _without_exceptions(
             [warning for warning in found.warnings if warning not in late]

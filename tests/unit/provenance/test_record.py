@@ -167,3 +167,8 @@ def test_a_continued_job_lists_the_releases_of_the_earlier_one(tmp_path: Path, m
 @pytest.mark.parametrize("text", ["", "[]", "{}", "7", '"uid"', '{"uid": "a"'])
 def test_a_damaged_origin_counts_as_none(text: str) -> None:
     assert origins.parse_origin(text) is None
+
+
+def test_the_record_names_the_epochs_that_a_restore_has_lost() -> None:
+    origin = replace(start(app={"script": "train.py"}), lost_rounds=2).with_ending("Complete", "", ())
+    assert "a restore has lost the epochs of 2 of the rounds" in record(origin)["notRepeatableBecause"]

@@ -2776,8 +2776,8 @@ spec:
                     format: int64
                   timeoutSeconds:
                     description: Time from the opening of a round to its deadline. An absent silo is waited
-                      for a tenth of it. Raising it extends the open round; lowering it applies from the
-                      next one.
+                      for about one round, and at most this long. Raising it extends the open round; lowering
+                      it applies from the next one.
                     type: integer
                     minimum: 1
                     maximum: 604800

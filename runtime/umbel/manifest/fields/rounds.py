@@ -77,8 +77,8 @@ class Rounds(Part):
         default=600,
         ge=1,
         le=7 * DAY,
-        description="Time from the opening of a round to its deadline. An absent silo is waited for a tenth of it. "
-        "Raising it extends the open round; lowering it applies from the next one.",
+        description="Time from the opening of a round to its deadline. An absent silo is waited for about one "
+        "round, and at most this long. Raising it extends the open round; lowering it applies from the next one.",
     )
     gather_seconds: Integer | None = Field(
         default=None,
