@@ -100,7 +100,7 @@ def test_a_silo_that_refuses_the_namespace_does_not_take_part(api: Api, operator
     assert "admits-not: NotAdmitted (it takes no jobs of namespace default)" in said["message"]
     at_risk = condition(api, "admitted", "SettingsAtRisk")
     assert at_risk["status"] == "True"
-    assert "spec.rounds.quorum: 4 is the number of all silos" in at_risk["message"]
+    assert "spec.app.image: is not pinned" in at_risk["message"]
     events = until(lambda: [e for e in told(api, "admitted") if e["reason"] == "SettingsAtRisk"], "told in an Event")
     assert [(e["type"], e["message"], e["count"]) for e in events] == [("Warning", at_risk["message"], 1)]
     assert api.client.status("PATCH", f"{UMBEL}/silos/admits-not", {"spec": {"allowedNamespaces": ["default"]}}) == 200

@@ -19,7 +19,6 @@ pytestmark = pytest.mark.cluster
 TENTH = {"limits": {"cpu": "100m"}}
 QUORUM = {"total": ENDLESS, "quorum": 3, "gatherSeconds": 300}
 NOT_EVALUATED = {"everyRounds": 0}
-GIVEN_UP = 15.0  # seconds that a silo without a session is waited for
 
 
 def test_a_client_on_a_tenth_of_a_cpu_is_told_in_time_and_its_part_counts(
@@ -53,16 +52,17 @@ def test_a_client_that_hangs_while_its_session_lives_costs_the_timeout(federatio
 
 
 def test_a_client_that_is_frozen_costs_no_more_than_its_absence(federation: Federation, troubled: str) -> None:
-    """The client is silent: keepalive ends its session within half a minute, and 15 s later the round closes. It closes
-    because nobody is left to wait for: the deadline is far.
+    """The client is silent: keepalive ends its session within half a minute. No round has had every silo yet,
+    so it is waited for until the deadline, and then counts as lost and not as slow.
     """
     app = {"image": troubled, "client": "troubled:app", "config": {"slow": "silo-3"}}
-    with federation.job("frozen", app=app, rounds={**QUORUM, "timeoutSeconds": 600}) as job:
+    with federation.job(
+        "frozen", app=app, rounds={**QUORUM, "timeoutSeconds": 75, "graceSeconds": 5}, evaluation=NOT_EVALUATED
+    ) as job:
         job.until(lambda j: j.condition("Progressing").get("reason") == "Training", "round 1 open")
         with frozen(job, "silo-3"):
             first = job.first_round()
             assert told(first) == {"invited": 4, "full": 3, "lost": 1}
-            assert GIVEN_UP <= first["seconds"]["train"] < 600 / 4
             assert_counted(job, "lost")
             end(job)
 

@@ -26,6 +26,7 @@ from umbel_operator.hub.control import orphans
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning import job_stage, plan, reconcile, requeue_intervals, server_pod
+from umbel_operator.hub.planning.silence import TOLERATED_SECONDS
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos import silo_registry
 from umbel_operator.tunnel import carry
@@ -102,6 +103,7 @@ TIMES = {
     "A silo's client: The process ends (`umbel run`).": [s(*of_a_run.PAUSES), s(of_a_run.STEADY_SECONDS)],
     "A silo's client: The client cannot start: image, volume, resources.": [s(diagnosis.PENDING_SECONDS)],
     "A job's server: The process ends or is killed.": [s(Timing().longest_retry)] * 2,
+    "A job's server: It runs, but does not answer the operator.": [s(TOLERATED_SECONDS)],
     "A job's server: It is frozen.": [
         s(UNHEARD),
         s(FROZEN["periodSeconds"] * FROZEN["failureThreshold"]),

@@ -137,6 +137,8 @@ def warnings(job: Object) -> Iterator[str]:
     status = job.get("status") or {}
     conditions = status.get("conditions")
     yield from silo_rows.warnings(silo_rows.read_all(status))
+    if find(conditions, reasons.COMPLETE).get("reason") == reasons.SERVER_EXITED:
+        yield "the server's last warnings are unknown, so see in the report whether every round had every silo"
     refused = any(row.get("reason") == "ClientNotAllowed" for row in (status.get("silos") or {}).get("rows") or ())
     if refused and _has_script(job):
         yield SCRIPT_RULE
@@ -147,7 +149,8 @@ def warnings(job: Object) -> Iterator[str]:
             whole = status.get("warnings") if type_ == reasons.TRAINING_WARNING else None
             yield from map(_printable, whole.values() if whole else found["message"].splitlines())
     server = find(conditions, reasons.SERVER_READY)
-    if server.get("status") == "False" and server["reason"] not in ORDINARY:
+    # A Complete job's server only hands out the model, so its troubles say nothing about the result.
+    if server.get("status") == "False" and server["reason"] not in ORDINARY and job_state(job) != reasons.COMPLETE:
         yield _printable(f"the server: {server['reason']}: {server['message']}")
 
 

@@ -39,7 +39,7 @@ def find_silence(obj: Object, observed: Observed, now: float) -> Silence | None:
     if observed.server.status is not None or process is None:
         return None
     if process == (obj.get("status") or {}).get(ANSWERED_BY):
-        return Silence(True, observed.server.silent_since + TOLERATED_SECONDS - now)
+        return Silence(True, (observed.server.silent_since or now) + TOLERATED_SECONDS - now)
     ready_since = server_pod.ready_since(observed.pod)
     return None if ready_since is None else Silence(False, ready_since + TOLERATED_SECONDS - now)
 

@@ -185,6 +185,8 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
             events.append(RecordEvent("Normal", condition["reason"], condition["message"]))
         elif condition["reason"] == reasons.SERVER_TOO_OLD and not same:
             events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
+        elif condition["reason"] == reasons.SERVER_NOT_ANSWERING and "completionTime" in after:
+            continue  # the job has ended, so the operator needs no more answers
         elif condition["reason"] == reasons.SOME_NOT_READY:
             if "completionTime" not in after and _has_new_trouble(condition, was):
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))

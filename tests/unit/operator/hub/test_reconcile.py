@@ -228,14 +228,14 @@ def test_a_job_fails_after_its_server_has_refused_its_settings_three_times() -> 
     assert set(world.desired().values()) == {"Finished"}
 
 
-@pytest.mark.parametrize(("silos", "warnings"), [(3, []), (4, ["SettingsAtRisk"])])
-def test_a_quorum_of_all_silos_is_a_warning_only_if_it_could_be_lower(silos: int, warnings: list[str]) -> None:
+@pytest.mark.parametrize("silos", [3, 4])
+def test_a_quorum_of_all_silos_is_no_warning(silos: int) -> None:
     world = started(
         app={"client": "digits.client:app", "image": "registry.example.org/digits@sha256:" + "a" * 64},
         silos=[{"name": name, "dataset": "digits"} for name in SILOS[:silos]],
         rounds={"total": 3, "quorum": silos},
     )
-    assert [event.reason for event in world.events if event.type == "Warning"] == warnings
+    assert [event.reason for event in world.events if event.type == "Warning"] == []
 
 
 def test_an_edit_of_the_servers_resources_changes_nothing_that_silos_see() -> None:

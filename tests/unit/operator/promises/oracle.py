@@ -98,6 +98,10 @@ class EngineServer:
                     silo: SLOW_SECONDS if silo in self.truth.slow else TRAINING_SECONDS for silo in action.cohort
                 }
                 self._done_at = {silo: self.play.now + needed for silo, needed in seconds.items()}
+            elif isinstance(action, do.SendTask) and action.evaluation and action.silo in self.connected:
+                self.play.evaluate(action.silo)
+            elif isinstance(action, do.CloseEvaluation):
+                self.play.evaluated()
             elif isinstance(action, do.Fold):
                 self._delivered.add(action.silo)
             elif isinstance(action, do.Commit | do.Abandon):

@@ -29,7 +29,7 @@ class WatchedStory(Story):
         super().__init__()
         self.oracle = Oracle(self.cluster)
         rounds = {"total": 12, "timeoutSeconds": 30, "quorum": quorum, "maxConsecutiveAbandoned": 100}
-        job = federated_job(rounds=rounds, evaluation={"everyRounds": 0})
+        job = federated_job(rounds=rounds, app={"client": "digits.client:app", "image": f"digits@sha256:{'a' * 64}"})
         self.api.put({**job, "metadata": {"name": JOB, "namespace": "default"}})
 
     async def happens(self, event: tuple[Any, ...]) -> None:
