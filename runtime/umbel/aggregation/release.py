@@ -19,6 +19,7 @@ from fractions import Fraction
 from typing import Any
 
 from umbel.aggregation.details import compute_details
+from umbel.aggregation.gains import GainTotal
 from umbel.sdk import pooled
 
 NOT_FINITE = "not_finite"
@@ -138,6 +139,7 @@ class Reducer:
     examples: int = 0
     dropped: Counter[str] = field(default_factory=Counter)
     sums: dict[str, MetricTotal] = field(default_factory=lambda: defaultdict(MetricTotal))
+    gains: dict[str, GainTotal] = field(default_factory=dict)  # see `umbel.core.gain_keeper`
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
         """Add the metrics of one silo. Without examples they are ignored."""

@@ -1,6 +1,7 @@
 """What `umbel agent try` and the process of a trial tell each other, wherever that process runs.
 
-The request travels in an environment variable. The result is the last line of the output.
+The request travels in an environment variable. The result is the last line of the output. After a whole training, the
+line before it has the `TrialFacts`, if both sides are of Umbel 0.7 or newer.
 """
 
 from __future__ import annotations
@@ -12,15 +13,20 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from umbel.common.baselines import BaselineMetrics
+
 MODULE = "umbel.runner.trial"
 VARIABLE = "UMBEL_TRIAL"
 RESULT = "umbel-trial-result: "
+FACTS = "umbel-trial-facts: "
+MODEL = "alone.safetensors"
 
 
 @dataclass(frozen=True, slots=True)
 class TrialRequest:
     """A silo's part of a job. ``data``, ``state``, ``paths``, ``secret_env``: as the options of `umbel client`.
-    ``train``: the whole training, and not only a few steps."""
+    ``train``: the whole training, and not only a few steps. ``keeps``: write the model into ``model_folder``, or else
+    into ``state``, and print the `TrialFacts`."""
 
     manifest: Mapping[str, Any]
     silo: str
@@ -29,6 +35,8 @@ class TrialRequest:
     state: str = ""
     paths: Sequence[str] = ()
     secret_env: Sequence[str] = ()
+    keeps: bool = False
+    model_folder: str = ""
 
     def encode(self) -> dict[str, str]:
         """Returns the variable. Its value has none of the characters that Kubernetes or a shell would interpret."""
@@ -39,6 +47,19 @@ class TrialRequest:
         """Ignores fields that a later version has added."""
         given = json.loads(zlib.decompress(base64.b64decode(value)))
         return cls(**{name: given[name] for name in cls.__dataclass_fields__ if name in given})
+
+
+@dataclass(frozen=True)
+class TrialFacts:
+    """``last``: the last evaluation, without metrics if there was none. ``no_digest_because``: why it has no digest."""
+
+    last: BaselineMetrics
+    no_digest_because: str = ""
+    has_model: bool = False
+
+    @property
+    def text(self) -> str:
+        return json.dumps(asdict(self))
 
 
 def result_line(evaluations: Iterable[tuple[int, Mapping[str, float]]]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from umbel.common.baselines import ALONE, INITIAL, name_gain
 from umbel.common.console_table import format_table
 from umbel.core.silo_results import accuracy_interval
 from umbel.privacy.counts import ACCURACY
@@ -44,14 +45,21 @@ def rows_of(record: Record) -> list[list[str]]:
         results.append(("(pooled)", record.external))
     results.sort(key=lambda named: named[1].role == "Evaluate")
     names = sorted({name for _, found in results for name in found.metrics})
-    rows = [["silo", "role", "examples", *names]]
-    for silo, found in results:
-        examples = "–" if found.examples is None else f"{found.examples:,}"
-        rows.append([silo, ROLES.get(found.role, found.role), examples, *(_cell(found, name) for name in names)])
+    compared = {name for _, own in results for name in own.baselines}
+    titles = {}  # each metric's own column, and then those of its baselines
+    for name in names:
+        titles[name] = name
+        titles |= {key: base.lower() for base in (ALONE, INITIAL) if (key := name_gain(base, name)) in compared}
+    rows = [["silo", "role", "examples", *titles.values()]]
+    for silo, own in results:
+        examples = "–" if own.examples is None else f"{own.examples:,}"
+        rows.append([silo, ROLES.get(own.role, own.role), examples, *(_cell(own, name) for name in titles)])
     return rows
 
 
 def _cell(found: SiloResults, name: str) -> str:
+    if name in found.baselines:
+        return f"{found.baselines[name]:.4g}"
     if name not in found.metrics:
         return "–"
     interval = " to ".join(f"{end:.3f}" for end in found.intervals.get(name, ()))

@@ -18,6 +18,7 @@ from umbel.report.comparison import (
     costs,
     curve,
     failures,
+    gain_notes,
     local_note,
     metric_names,
     site_table,
@@ -25,7 +26,7 @@ from umbel.report.comparison import (
     table,
     warnings,
 )
-from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, page, section
+from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section
 from umbel.report.parts import table as html_table
 
 MOST_VARIANTS = 7  # colours of lines that can be told apart; more variants get more charts
@@ -52,7 +53,7 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
     return section(
         "Result",
         " ".join([note, *local_note(variants), *caveats(variants)]),
-        [f'<figure class="wide">{html_table(*table(variants, target))}</figure>'],
+        [f'<figure class="wide">{html_table(*table(variants, target))}</figure>', *map(one_line, gain_notes(variants))],
     )
 
 

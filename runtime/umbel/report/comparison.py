@@ -10,9 +10,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import accumulate
 
+from umbel.aggregation.gains import Gain
 from umbel.report.charts import number
 from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
+from umbel.report.gains import describe_gains
 from umbel.report.records import Record, headline
 from umbel.report.units import in_bytes, in_grams, in_seconds
 
@@ -54,6 +56,7 @@ class ComparedRun:
     sites: Mapping[str, Mapping[str, Mapping[str, float]]] = field(default_factory=dict)
     warnings: Sequence[str] = ()
     initial: Record | None = None  # with spec.evaluation.initial
+    gains: Sequence[Gain] = ()  # only in the local baseline: those of the first variant over it
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +132,12 @@ def local_note(variants: Sequence[Variant]) -> list[str]:
         return []
     is_compared = any(run.sites or any(record.test for record in run.records) for run in runs)
     return [AT_HOME] if is_compared else [AT_HOME, NO_SITES]
+
+
+def gain_notes(variants: Sequence[Variant]) -> list[str]:
+    """Returns the first variant's gains over the local baseline, for each seed."""
+    runs = [run for variant in variants for run in variant.runs]
+    return [f"{variants[0].name}, seed {run.seed}: {line}" for run in runs for line in describe_gains(run.gains)]
 
 
 def comparable(variant: Variant) -> Variant:

@@ -16,6 +16,7 @@ from umbel.report.by_silo import FOOTER, by_silo_sections, shown_records
 from umbel.report.charts import Series
 from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
+from umbel.report.gains import gains_in, gains_section
 from umbel.report.model_record import record_section
 from umbel.report.models import models_section, name_model
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
@@ -72,6 +73,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
         *(f'<p class="bad">Warning: {html.escape(text)}.</p>' for text in report.warnings),
         _tiles(report),
         *(silos if warned else ()),
+        *gains_section(gains_in(report.model_record)),
         *models_section(evaluations),
         *_curves(evaluations),
         *by_silo_sections(evaluations),

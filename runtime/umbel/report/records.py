@@ -24,6 +24,7 @@ class SiloResults:
 
     ``role``: Train or Evaluate. ``examples``: None if withheld. ``intervals``: the ends of the 95 % confidence
     interval of each metric that has one. ``missing``: the number of test silos that did not evaluate.
+    ``baselines``: the silo's values for spec.results.compareWith, by the names of `name_gain`.
     """
 
     role: str
@@ -31,6 +32,7 @@ class SiloResults:
     metrics: Mapping[str, float]
     intervals: Mapping[str, Sequence[float]]
     missing: int = 0
+    baselines: Mapping[str, float] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, data: Mapping[str, Any]) -> SiloResults:
@@ -38,7 +40,7 @@ class SiloResults:
         intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
         role = str(data.get("role", "Evaluate"))
         missing = int(data.get("missing", 0))
-        return cls(role, examples, _finite(data["metrics"]), intervals, missing)
+        return cls(role, examples, _finite(data["metrics"]), intervals, missing, _finite(data.get("baselines")))
 
 
 @dataclass(frozen=True, slots=True)

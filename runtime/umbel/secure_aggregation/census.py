@@ -16,6 +16,8 @@ silo lacks the metric:
 Say that three silos have "f1:macro" with the sizes 16, 32 and 64. Their words for the size begin with (0, 0, 0),
 (r, 0, 0) and (s, t, 0). Two words of the sum are not zero, so the largest size is 16 × 2². Since r, s and t are random,
 the sum does not show how many silos have which size.
+
+A gain of spec.results.compareWith is counted like a plain mean.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ def describe_metrics(metrics: Reducer) -> list[pb.MetricShape]:
     for name, total in sorted(metrics.sums.items()):
         for kind in total.kinds:
             shapes.append(pb.MetricShape(name=name, kind=kind, size=_compute_size(kind, total.cells)))
-    return shapes
+    return shapes + [pb.MetricShape(name=name) for name in sorted(metrics.gains)]
 
 
 def _min_size(kind: str) -> int:

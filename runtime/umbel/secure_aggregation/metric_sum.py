@@ -8,6 +8,7 @@ from collections.abc import Callable
 import numpy as np
 
 from umbel.aggregation.release import Reducer
+from umbel.common.baselines import is_gain
 from umbel.job import FederatedJob
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import census
@@ -88,6 +89,8 @@ class MetricSum(ServerSum):
             self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
+            if len(self._summed) < self._layout.min_survivors:  # the silos would refuse
+                return self.fail()
             self.close(self._summed, now)
 
     def _keep_to_earlier_survivors(self) -> None:
@@ -104,4 +107,4 @@ class MetricSum(ServerSum):
             return None
         if not layout.decode(self._total[:-1], len(self.survivors), reducer):
             return None
-        return {name: reducer.sums[name].members for name in self._names}
+        return {name: reducer.sums[name].members for name in self._names if not is_gain(name)}

@@ -5,6 +5,9 @@ each of the job's metrics whether it was infinite. One `MetricSlot` for each met
 
 A metric gets words only if ``minCohort`` silos would have it after the worst dropout; otherwise its sum could be the
 value of one silo. `umbel.secure_aggregation.census` finds out how many have it.
+
+The gains of spec.results.compareWith come last, each only if five silos have it. Reckoning with the worst dropout would
+leave most small federations without any. Instead the silos refuse to unmask a sum with fewer than ``min_survivors``.
 """
 
 from __future__ import annotations
@@ -19,7 +22,9 @@ from numpy.typing import NDArray
 
 from umbel.aggregation import release
 from umbel.aggregation.fixed_point import Words
+from umbel.aggregation.gains import MAX_DIFFERENCE, GainTotal
 from umbel.aggregation.release import MetricTotal, Reducer
+from umbel.common.baselines import count_needed_silos, is_gain
 from umbel.sdk import pooled
 from umbel.secure_aggregation import census, exact
 from umbel.secure_aggregation.carries import LongNumbers
@@ -27,6 +32,8 @@ from umbel.wire import umbel_pb2 as pb
 
 DROP_REASONS = (release.NOT_FINITE, release.UNDECLARED)
 SLOT_COUNTS = 3  # members, examples and clipped values
+GAIN_COUNTS = 2  # silos and improvements; the difference and its square follow as exact numbers
+GAIN_LENGTH = GAIN_COUNTS + 2 * exact.LIMBS
 
 Integers = NDArray[np.int64]
 
@@ -106,8 +113,9 @@ class MetricSlot:
 class MetricWords:
     """The layout of one sum of metrics. The server and each silo compute the same one from the census.
 
-    ``names``: the job's metrics. ``entries``: every silo's masked entry in the census; None if the sum has none, so
-    that ``keys`` list the metrics. ``withheld``: how many metrics get no words, by reason.
+    ``names``: the job's metrics and gains. ``entries``: every silo's masked entry in the census; None if the sum has
+    none, so that ``keys`` list the metrics. ``withheld``: how many metrics get no words, by reason.
+    ``min_survivors``: with fewer, a gain might rest on too few silos.
     """
 
     def __init__(
@@ -119,7 +127,7 @@ class MetricWords:
         entries: Collection[bytes] | None = None,
     ) -> None:
         self.withheld: Counter[str] = Counter()
-        self._names = sorted(names)
+        self._names = sorted(name for name in names if not is_gain(name))
         self._slots: list[MetricSlot] = []
         tallies = census.tally_unmasked_lists(keys) if entries is None else census.tally_entries(entries, names)
         # With 7 silos and a threshold of 5, two may drop out. A minCohort of 3 then needs 5 silos with the metric.
@@ -135,7 +143,14 @@ class MetricWords:
             else:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
         self._header_length = 1 + len(DROP_REASONS) + len(self._names)
-        self.length = self._header_length + sum(slot.length for slot in self._slots)
+        self._gains_start = self._header_length + sum(slot.length for slot in self._slots)
+        needed = count_needed_silos(min_cohort)
+        counts = {name: tallies[name].silos for name in sorted(names) if is_gain(name) and name in tallies}
+        self._gains = [name for name, silos in counts.items() if silos >= needed]
+        self._rare_gains = {name: GainTotal(silos) for name, silos in counts.items() if silos < needed}
+        # Nobody knows which silos have a gain, so each dropout may be one of them.
+        self.min_survivors = max((len(keys) - (counts[name] - needed) for name in self._gains), default=0)
+        self.length = self._gains_start + GAIN_LENGTH * len(self._gains)
 
     def long_numbers(self) -> list[LongNumbers]:
         runs = []
@@ -143,7 +158,11 @@ class MetricWords:
         for slot in self._slots:
             runs.append(exact.describe_run(start + SLOT_COUNTS, slot.exact_numbers))
             start += slot.length
-        return runs
+        starts = range(self._gains_start, self.length, GAIN_LENGTH)
+        return runs + [exact.describe_run(start + GAIN_COUNTS, 2) for start in starts]
+
+    def _split_gains(self, words: Integers) -> Iterator[tuple[str, Integers]]:
+        return zip(self._gains, words[self._gains_start :].reshape(-1, GAIN_LENGTH), strict=True)
 
     def _split_slots(self, words: Integers) -> Iterator[tuple[MetricSlot, Integers]]:
         start = self._header_length
@@ -160,6 +179,9 @@ class MetricWords:
         for slot, slot_words in self._split_slots(words):
             if metrics.sums[slot.name].members:
                 slot.encode(metrics.sums[slot.name], slot_words)
+        for name, gain_words in self._split_gains(words):
+            gain = metrics.gains.get(name, GainTotal())
+            gain_words[:] = [gain.silos, gain.better, *exact.to_limbs(gain.differences), *exact.to_limbs(gain.squares)]
         return words.view(np.uint64)
 
     def decode(self, total: Words, members: int, out: Reducer) -> bool:
@@ -174,4 +196,12 @@ class MetricWords:
             if not slot.is_plausible(slot_words, members):
                 return False
             slot.decode(slot_words, out.sums[slot.name])
+        out.gains = dict(self._rare_gains)  # only their counts are known
+        for name, gain_words in self._split_gains(words):
+            silos, better = gain_words[:GAIN_COUNTS].tolist()
+            differences, squares = map(exact.from_limbs, gain_words[GAIN_COUNTS:].reshape(2, -1).tolist())
+            is_bounded = abs(differences) <= silos * MAX_DIFFERENCE and 0 <= squares <= silos * MAX_DIFFERENCE**2
+            if not (0 <= better <= silos <= members and is_bounded):
+                return False
+            out.gains[name] = GainTotal(silos, better, differences, squares)
         return all(pooled.is_possible(kind, metric.cells) for metric in out.sums.values() for kind in metric.kinds)

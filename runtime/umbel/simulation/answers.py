@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from umbel.client.explanations import refused, too_few_for_results
+from umbel.common.baselines import ALONE, INITIAL, BaselineMetrics, select_baselines
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
+from umbel.core.silo_results import describe_evaluation
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, Measurement
 from umbel.core.training_notes import NO_NOTES
@@ -27,6 +29,7 @@ class AnswerHandler:
 
     Attributes:
         arriving: The new state of the client whose update is being handled.
+        initial: Each silo's evaluation of the initial model, if the job compares with that.
     """
 
     def __init__(
@@ -40,6 +43,7 @@ class AnswerHandler:
     ) -> None:
         spec = clients.plan.job.spec
         self.arriving: State = {}
+        self.initial: dict[str, BaselineMetrics] = {}
         self._coordinator = coordinator
         self._feed = coordinator.handle
         self._server = server
@@ -106,12 +110,27 @@ class AnswerHandler:
             too_small = FailedCall(too_few_for_results(self._min_examples))
             self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, too_small)))
             return None
-        event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics, found.columns)
+        baselines = tuple(self._select_baselines(silo, round, found).items())
+        event = ev.EvaluationArrived(
+            silo, EPOCH, round, attempt, found.examples, found.metrics, found.columns, baselines
+        )
         refusal = self._coordinator.take_evaluation(event)
         if refusal:
             self._refused(silo, "evaluation", refusal.reason)
             return None
         return found.metrics
+
+    def _select_baselines(self, silo: str, round: int, measured: Measurement) -> dict[str, float]:
+        plan = self._clients.plan
+        results = plan.job.spec.results
+        if not results.compare_with:
+            return {}
+        current = describe_evaluation("", measured.examples, measured.metrics, self._min_examples)
+        if round == 0 and INITIAL in results.compare_with:
+            self.initial[silo] = current
+        sources = {ALONE: plan.trials, INITIAL: self.initial}
+        baselines = {name: by_silo[silo] for name, by_silo in sources.items() if silo in by_silo}
+        return select_baselines(current, baselines, by_silo=results.by_silo) if round else {}
 
     def _why_declined(self, silo: str, kind: str, fault: FailedCall) -> str:
         if fault == SCRIPT_ENDED:

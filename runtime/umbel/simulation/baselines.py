@@ -29,7 +29,7 @@ from umbel.simulation.population.census import Census
 from umbel.simulation.population.devices import Devices
 from umbel.simulation.settings import CENTRAL, TEST, SimulationPlan
 from umbel.simulation.snapshot import Saver, Snapshot
-from umbel.tensors.layout import FLOATS
+from umbel.tensors.layout import FLOATS, Array
 
 MODEL = "model"  # its name in the state of a client that trains alone
 
@@ -54,7 +54,7 @@ class Baseline(ABC):
         counts = Census(clients, complain).examples(names)
         test_silos = plan.job.spec.test_silos  # which neither train, nor count in the pooled metrics
         self.panel = [name for name, count in zip(names, counts, strict=True) if count and name not in test_silos]
-        self.measured: list[Mapping[str, float]] = []
+        self.measured: dict[str, Mapping[str, float]] = {}
         self.best: dict[str, Any] = {}
         self._validated: dict[str, Measurement] = {}  # the last answer of each silo's script
         self._devices = Devices(plan, takes_partial=False, examples=clients.count)
@@ -156,7 +156,7 @@ class Baseline(ABC):
     def _evaluated(self) -> Reducer | None:
         """Returns None if no script has validated this round."""
         found = self._releaser.reducer()
-        self.measured = []
+        self.measured = {}
         skipped = 0
         works = (
             TaskBatch(self.start_of(silos), self.version, self.version, silos, states=self.states(silos))
@@ -168,7 +168,7 @@ class Baseline(ABC):
                 answer = self._validated.get(silo, given) if given == SCRIPT_ENDED else given
                 if isinstance(answer, Measurement):
                     found.add(answer.examples, answer.metrics)
-                    self.measured.append(answer.metrics)
+                    self.measured[silo] = answer.metrics
                     if self.plan.job.spec.app.script:
                         self._validated[silo] = answer
                 elif answer != SCRIPT_ENDED:
@@ -256,6 +256,7 @@ class LocalBaseline(Baseline):
     ) -> None:
         super().__init__(plan, clients, model, complain)
         self._models = models
+        self._private_names = [name for name in models.first if name != MODEL]
         self.trained_by = len(self.panel)
 
     def trainers(self) -> Sequence[str]:
@@ -265,6 +266,11 @@ class LocalBaseline(Baseline):
         rows = self.layout.rows(len(silos))
         rows[:] = [state[MODEL] for state in self._models.of(silos)]
         return rows
+
+    def tensors_of(self, silo: str) -> dict[str, Array]:
+        """Returns one client's model, with its private parameters."""
+        (state,) = self._models.of([silo])
+        return {**self.layout.views(state[MODEL]), **{name: state[name] for name in self._private_names}}
 
     def keep(self, work: TaskBatch, trained: TrainedBatch) -> None:
         for place, silo in enumerate(work.silos):

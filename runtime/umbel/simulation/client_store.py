@@ -27,7 +27,7 @@ class ClientStore:
     def __init__(self, plan: SimulationPlan, first: State, folder: Path) -> None:
         self._file = ScratchFile.create(folder) if plan.settings.client_state.storage == "Disk" else None
         self._plan = plan
-        self._first = first
+        self.first = first
         self._states: dict[str, State] = {}
         self._places: dict[str, tuple[int, int]] = {}  # in the file: start and room
         self._end = 0
@@ -36,11 +36,11 @@ class ClientStore:
 
     def of(self, silos: Sequence[str]) -> list[State]:
         """Returns one state for each client, or none at all while no client keeps anything."""
-        return [self._read(silo) for silo in silos] if self._first or self._states or self._places else []
+        return [self._read(silo) for silo in silos] if self.first or self._states or self._places else []
 
     def _read(self, silo: str) -> State:
         if self._file is None or silo not in self._places:
-            return self._states.get(silo, self._first)
+            return self._states.get(silo, self.first)
         start, room = self._places[silo]
         return from_bytes(os.pread(self._file, room, start))
 

@@ -27,7 +27,7 @@ def details(simulator: Simulator | Baseline, record: RoundRecord, complain: Call
     plan = simulator.clients.plan
     found: dict[str, Any] = {}
     if record.evaluate:
-        spread = spreads(plan, record.evaluate, simulator.measured)
+        spread = spreads(plan, record.evaluate, list(simulator.measured.values()))
         if spread:
             found["spread"] = spread
     every = plan.job.spec.evaluation.every_rounds

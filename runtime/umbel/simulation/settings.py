@@ -6,6 +6,7 @@ with the job.
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,6 +18,7 @@ from typing import Any
 import yaml
 from pydantic import ValidationError
 
+from umbel.common.baselines import BaselineMetrics
 from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import strategies
 from umbel.manifest.checks import compatibility, consistency
@@ -58,6 +60,7 @@ class SimulationPlan:
         folder: The folder that holds each client's ``ctx.state_dir``. None if they have none.
         by_site: Whether the final models are evaluated at each silo.
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
+        trials: Each silo's last evaluation of its training alone, for spec.results.compareWith.
     """
 
     job: FederatedJob
@@ -73,6 +76,7 @@ class SimulationPlan:
     folder: Path | None = None
     by_site: bool = False
     given_data: tuple[str, ...] = ()
+    trials: Mapping[str, BaselineMetrics] = dataclasses.field(default_factory=dict)
 
     @cached_property
     def typical_seconds(self) -> float:
@@ -374,5 +378,8 @@ def _unsupported(plan: SimulationPlan) -> Iterator[Fault]:
         remedy = f"use Uniform and a strategy that allows it, or at most {MOST_COUNTED:,} clients"
         yield Fault("spec.rounds.selection", fault, remedy)
     yield from compatibility.refusals(spec, simulated=True)  # again, with the simulation's cohort
+    if spec.results.compare_with and not plan.silos:
+        remedy = "leave it out, and use `umbel compare --baselines local`"
+        yield Fault("spec.results.compareWith", "is about listed silos, and not the clients of a population", remedy)
     if spec.suspend:
         yield Fault("spec.suspend", "is true, so the simulation would never start", "leave it out")

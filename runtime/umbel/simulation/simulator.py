@@ -15,12 +15,14 @@ import contextlib
 import gc
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from typing import Any, TypeVar
 
 import numpy as np
 
 from umbel.algorithms.algorithm import Algorithm
+from umbel.common.baselines import BaselineMetrics
 from umbel.core.caller import TRAINING_LOSS
 from umbel.core.columns import first_state, model_metadata
 from umbel.core.coordinator import Coordinator
@@ -78,7 +80,7 @@ class Simulator:
         self.model = server.model.copy()
         self.layout = server.query.down
         self.clients = clients
-        self.measured: list[Mapping[str, float]] = []  # the metrics of each client in the last evaluation
+        self.measured: dict[str, Mapping[str, float]] = {}  # the metrics of each client in the last evaluation
         self._server = server
         self._store = store
         self._complain = complain
@@ -116,7 +118,7 @@ class Simulator:
         )
 
     def view(self) -> View:
-        return self._engine.view(self.now)
+        return self._coordinator.recorder.gains.complete_view(self._engine.view(self.now))
 
     @property
     def best(self) -> Mapping[str, Any]:
@@ -246,7 +248,7 @@ class Simulator:
             for silo, found in zip(work.silos, answers, strict=True):
                 metrics = self._answers.evaluation(silo, round, attempt, found)
                 if metrics is not None and silo not in test_silos:
-                    self.measured.append(metrics)
+                    self.measured[silo] = metrics
 
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating the newest model on the central test set."""
@@ -282,7 +284,7 @@ class Simulator:
                 self._network.open(action.cohort)
                 self.silos.open_attempt()
             case do.OpenEvaluation():
-                self.measured = []
+                self.measured = {}
             case do.CountEvaluation():
                 self.silos.evaluated(action.silo)
             case do.CloseEvaluation():
@@ -351,6 +353,7 @@ class Simulator:
             "members": self._members.to_json(),
             "network": self._network.to_json(),
             "pending": pending,
+            "initial": {silo: asdict(metrics) for silo, metrics in self._answers.initial.items()},
             "silos": self.silos.state(),
             "earlierModels": [[version, len(parts)] for version, parts in server.earlier.items()],
         }
@@ -376,6 +379,7 @@ class Simulator:
         self._members.restore(values["members"])
         self.silos = _silo_table(self.clients.plan, values.get("silos"))
         self._coordinate(values["server"])
+        self._answers.initial = {silo: BaselineMetrics(**saved) for silo, saved in values.get("initial", {}).items()}
         self._engine.restore_transient_state(values["interlude"])
 
 

@@ -6,4 +6,6 @@ on_machine  as a process, or in a container
 on_slurm    as a Slurm job
 in_pod      as a pod
 results     the metrics of training alone, for `umbel agent metrics`
+shared      the trials that a job may be compared with
+models      the trained models, for `umbel agent model --alone`
 """

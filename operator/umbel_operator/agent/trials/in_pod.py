@@ -21,6 +21,7 @@ from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
 AGENTS = "app.kubernetes.io/name=umbel-agent"
 CONTAINER = "client"
+MODEL_FOLDER = "/umbel-trial-model"
 OUT_OF_REACH = (0, 502, 503, 504)  # statuses of an API server that restarts, or of a link that is down
 
 
@@ -67,6 +68,9 @@ def trial_pod(trial: Trial, namespace: str, agent_image: path_check.AgentImage |
     container["volumeMounts"] = [mount for mount in container["volumeMounts"] if mount["name"] != "tls"]
     volumes = [volume for volume in pod["volumes"] if volume["name"] not in ("tls", "state")]
     pod |= {"volumes": [*volumes, {"name": "state", "emptyDir": {}}], "restartPolicy": "Never"}
+    if trial.request.model_folder:  # only the model outlasts the pod, and not what else the job's code has saved
+        pod["volumes"].append({"name": "trial-model", "persistentVolumeClaim": {"claimName": client.name}})
+        container["volumeMounts"].append({"name": "trial-model", "mountPath": trial.request.model_folder})
     pod["activeDeadlineSeconds"] = client.deadline
     labels = {**site.pods.labels, names.MANAGED_BY: "umbel", TRIAL_OF: site.silo, TRIAL: client.name}
     metadata = {**template["metadata"], "name": client.name, "namespace": namespace, "labels": labels}

@@ -14,7 +14,10 @@ ALONE_OF = f"{names.PREFIX}/trained-alone"  # a label of the Secrets, with the s
 
 
 class TrainedAlone(BaseModel, frozen=True):
-    """What was trained, and its metrics by round. ``client``: the module, or the script with its arguments."""
+    """What was trained, and its metrics by round. ``client``: the module, or the script with its arguments.
+
+    ``setup``, and ``examples`` of the last evaluation, are missing if the command or the image was older than 0.7.
+    """
 
     time: str
     namespace: str
@@ -22,6 +25,8 @@ class TrainedAlone(BaseModel, frozen=True):
     image: str
     client: str
     metrics: Mapping[int, Mapping[str, float]]
+    setup: Mapping[str, str] | None = None
+    examples: int = 0
 
 
 class AloneResult:

@@ -6,7 +6,7 @@ import asyncio
 import io
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
@@ -18,6 +18,7 @@ from umbel.client import own_metrics
 from umbel.common import kept_log
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
+from umbel.common.trial_messages import MODEL as TRIAL_MODEL
 from umbel.errors import CliError
 from umbel.provenance.record_file import name_record, parse_record
 from umbel_operator import kube, names
@@ -26,15 +27,15 @@ from umbel_operator.agent.audit.store import RecordSecrets, RecordStore
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
 from umbel_operator.agent.settings import site
-from umbel_operator.agent.trials.results import AloneResult, TrainedAlone
-from umbel_operator.cli.at_silo.agent_audit import printable, record_store
-from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.at_silo.agent_audit import printable
+from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.alone_model import AloneModel
+from umbel_operator.cli.at_silo.kept_trials import read_alone_metrics
 from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.cli.results import volume_reader
 from umbel_operator.kube.kubeconfig import AccessError
 
 MODEL = "model.safetensors"
-RECORD = name_record(MODEL)
 UID = click.option("--uid", default="", help="Prefix of the job's uid, if several jobs had that name.")
 IMAGE = click.option("--image", default="", help="Image of the pod that reads the volume; the job's by default.")
 T = TypeVar("T")
@@ -66,7 +67,8 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
 def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     """Print how each round's model of JOB did on this silo's own held-out data, beside the job's pooled values.
 
-    After `umbel agent try --train`, the column alone has the same round of this silo's training by itself.
+    After `umbel agent try --train`, the column alone has the same round of this silo's training by itself, if
+    that has had the job's image, settings and data.
     """
     state = StoredClientState(job, uid, image, AgentState.of(**where))
     content = io.BytesIO()
@@ -78,9 +80,9 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
         if uid:
             raise
         missing = error
-    found = own_metrics.parse(content.getvalue())
-    alone = _trained_alone(state)
-    if not found:
+    evaluations = own_metrics.parse(content.getvalue())
+    alone = read_alone_metrics(state.agent, job, uid, evaluations)
+    if not evaluations:
         if not alone:
             raise missing
         click.echo(f"{state.job}: the job itself has no metrics here, so these are only the trial's", err=True)
@@ -88,13 +90,13 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
         return
     # Each metric's own column, and then those of its comparisons that have a value.
     table: list[tuple[str, list[float | None]]] = []
-    for name in dict.fromkeys(name for each in found for name in each.metrics):
-        table.append((bounded(name), [each.metrics.get(name) for each in found]))
-        pooled = [each.pooled.get(name) for each in found]
-        by_itself = [alone.get(each.round, {}).get(name) for each in found]
+    for name in dict.fromkeys(name for each in evaluations for name in each.metrics):
+        table.append((bounded(name), [each.metrics.get(name) for each in evaluations]))
+        pooled = [each.pooled.get(name) for each in evaluations]
+        by_itself = [alone.get(each.round, {}).get(name) for each in evaluations]
         table += [column for column in (("pooled", pooled), ("alone", by_itself)) if set(column[1]) != {None}]
     rows = [["round", "examples", *(title for title, _ in table)]]
-    for index, each in enumerate(found):
+    for index, each in enumerate(evaluations):
         values = (column[index] for _, column in table)
         rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
     for line in format_table(rows, right_from=0):
@@ -110,56 +112,50 @@ def _print_alone(alone: Mapping[int, Mapping[str, float]]) -> None:
         click.echo(line)
 
 
-def _trained_alone(state: StoredClientState) -> Mapping[int, Mapping[str, float]]:
-    """Returns the metrics by round of the last whole trial under the job's name, and says what that trial was."""
-
-    async def read(silo: str, place: Path | SiloNamespace) -> tuple[TrainedAlone | None, list[chain.Entry]]:
-        try:
-            result = await AloneResult(silo, state.job, place).read()
-            return result, chain.read(await record_store(silo, place).parts()).entries if result else []
-        except kube.ApiError as error:
-            if error.status != 403:  # the job's own metrics need no right to read Secrets
-                raise
-            return None, []
-
-    result, recorded = state.agent.run(read)
-    if result is None:
-        return {}
-    allowed = (entry for entry in reversed(recorded) if entry["audit"] == entries.ALLOWED)
-    job = next((entry for entry in allowed if entry["job"] == state.job and entry["uid"].startswith(state.uid)), {})
-    trial = f"the trial of {result.time}"
-    if job.get("dataset", result.dataset) != result.dataset:
-        click.echo(f"{trial} is left out, since it had another dataset; repeat `umbel agent try --train`", err=True)
-        return {}
-    tried = {"namespace": result.namespace, "image": result.image, "client": result.client}
-    other = [name for name, value in tried.items() if value and job.get(name, value) != value]
-    other = ["module or command line" if name == "client" else name for name in other]
-    differences = f", which had another {' and '.join(other)} than the job" if other else ""
-    click.echo(f"alone: {trial}{differences}", err=True)
-    return result.metrics
-
-
 @click.command("model")
 @click.argument("job")
-@click.option(*OUT, "output", type=click.Path(path_type=Path), help="File to write; <job>.safetensors by default.")
+@click.option(
+    *OUT, "output", type=click.Path(path_type=Path), help="File to write; <job>[-alone].safetensors by default."
+)
+@click.option("--alone", is_flag=True, help="Take the model of the latest `umbel agent try --train` instead.")
+@click.option("--remove", is_flag=True, help="With --alone: delete that model, and copy nothing.")
 @UID
 @IMAGE
 @silo_options
-def model(job: str, output: Path | None, uid: str, image: str, **where: Any) -> None:
+def model(job: str, output: Path | None, alone: bool, remove: bool, uid: str, image: str, **where: Any) -> None:
     """Copy this silo's final model of JOB into a file, with its record. It includes the silo's private parameters."""
-    state = StoredClientState(job, uid, image, AgentState.of(**where))
-    out = output or Path(f"{state.job}.safetensors")
+    if remove and (output or not alone):
+        raise click.UsageError("--remove only deletes a trial's model; give it with --alone, and without --output")
+    if alone and uid:
+        raise click.UsageError("a trial belongs to a job's name, and has no uid; omit --uid")
+    agent = AgentState.of(**where)
+    if remove:
+        AloneModel(job, image, agent).remove()
+        click.echo(f"{job}: the model of its trial is removed; its metrics stay")
+    elif alone:
+        _save_model(job, AloneModel(job, image, agent).copy, TRIAL_MODEL, output or Path(f"{job}-alone.safetensors"))
+    else:
+        state = StoredClientState(job, uid, image, agent)
+
+        def copy(name: str, into: BinaryIO) -> int:
+            return state.copy(into, on_volume=[name], in_folder=[f"{directory.STATE}/{name}"])
+
+        _save_model(job, copy, MODEL, output or Path(f"{job}.safetensors"))
+
+
+def _save_model(job: str, copy: Callable[[str, BinaryIO], int], name: str, out: Path) -> None:
+    """Writes the stored file of this ``name`` and its record. ``copy`` returns a file's size, or 0 if it is missing."""
     try:
         with writing(out, 0o600) as file:
-            if not state.copy(file, on_volume=[MODEL], in_folder=[f"{directory.STATE}/{MODEL}"]):
+            if not copy(name, file):
                 remedy = "`umbel model get` at the hub gives the last shared one"
-                raise CliError(f"{state.job}: this silo has no final model; {remedy}")
+                raise CliError(f"{job}: this silo has no final model; {remedy}")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
     if not is_special(out):
         content = io.BytesIO()
-        state.copy(content, on_volume=[RECORD], in_folder=[f"{directory.STATE}/{RECORD}"])
-        save_record(state.job, out, parse_record(content.getvalue()))
+        copy(name_record(name), content)
+        save_record(job, out, parse_record(content.getvalue()))
     click.echo(out, err=is_special(out))
 
 

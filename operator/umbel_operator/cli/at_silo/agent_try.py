@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import secrets
@@ -14,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 import click
+from pydantic import TypeAdapter
 
 from umbel.common import exit_codes, trial_messages
-from umbel.common.trial_messages import TrialRequest
+from umbel.common.trial_messages import TrialFacts, TrialRequest
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
 from umbel_operator.agent.allocation import NODES, TASKS, allocation, pod_resources
@@ -24,7 +26,7 @@ from umbel_operator.agent.approvals.request import client_of
 from umbel_operator.agent.audit import entries, writer
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.backends.container import engine, spec
-from umbel_operator.agent.backends.local.directory import StateDirectory
+from umbel_operator.agent.backends.local.directory import STATE, StateDirectory
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchError
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.federatedclient import FederatedClient
@@ -32,46 +34,59 @@ from umbel_operator.agent.policy import TO_BE_ASKED, UNKNOWN_DATASET, decide
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.trials import on_machine
 from umbel_operator.agent.trials.folders import trial_folder
-from umbel_operator.agent.trials.in_pod import run_in_pod
+from umbel_operator.agent.trials.in_pod import MODEL_FOLDER, run_in_pod
+from umbel_operator.agent.trials.models import ModelClaims, ModelFolders
 from umbel_operator.agent.trials.on_slurm import run_on_slurm
-from umbel_operator.agent.trials.results import AloneResult, TrainedAlone
 from umbel_operator.agent.trials.trial import Trial
 from umbel_operator.agent.upkeep.containers import dataset_fault
 from umbel_operator.cli.at_silo.agent_audit import record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.at_silo.kept_trials import keep_metrics, share_trial, unshare_trials
 from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_if_selected, request_in
-from umbel_operator.cli.at_silo.stored_approvals import now
 
 RESULT = trial_messages.RESULT.encode()
+FACTS = trial_messages.FACTS.encode()
 TOO_OLD = f"No module named {trial_messages.MODULE}".encode()
 LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a carriage return
 
 
 @click.command("try")
 @click.argument("manifest", type=click.Path(path_type=Path))
-@click.option("--train", is_flag=True, help="Do the whole training, and keep its metrics for `umbel agent metrics`.")
+@click.option("--train", is_flag=True, help="Do the whole training, and keep its metrics and its model.")
+@click.option("--share", is_flag=True, help="With --train: let jobs with results.compareWith use its last metrics.")
+@click.option("--unshare", is_flag=True, help="Only withdraw the shared trials of this job, and run nothing.")
 @click.option("--yes", is_flag=True, help="Do not ask before a trial that is not confined.")
 @silo_options
-def try_command(manifest: Path, train: bool, yes: bool, **where: Any) -> int:
+def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bool, **where: Any) -> int:
     """Try the job in MANIFEST on this silo's data, alone: a few steps and an evaluation, with the code's output.
 
     It runs where the job's client would, and needs no hub and no approval. The site file has to allow the job. Umbel
     sends nothing, and spends no privacy budget. A pod or a container has no network.
     """
+    if (share and not train) or (unshare and train):
+        raise click.UsageError("give --share together with --train, and --unshare without both")
     state = AgentState.of(**where)
+    if unshare:
+        unshare_trials(state, load(manifest).metadata.name)
+        click.echo("withdrawn; a client that is running keeps the values until it stops, as by `umbel agent deny`")
+        return exit_codes.DONE
     site = state.site
     job = as_if_selected(load(manifest), site)
     client = _allowed_client(manifest, job, site)
     _check_place(state, client)
+    if share:
+        _check_sharing(client, job)
     if not yes and (site.slurm is not None or site.local_code):
         _confirm_unconfined(site)
     if allocation(client, site.pods).tasks > 1:
         _tell("the job has several ranks here; the trial has one, with the resources of one")
     output = TrialOutput()
-    request = TrialRequest(job.model_dump(mode="json", by_alias=True, exclude_unset=True), site.silo, train)
+    request = TrialRequest(
+        job.model_dump(mode="json", by_alias=True, exclude_unset=True), site.silo, train, keeps=train
+    )
     trial = Trial(_with_one_task(client), site, request, output.show, _tell)
     try:
-        code = state.run(lambda _, place: _run(trial, place))
+        code = state.run(lambda _, place: _run(trial, place, output, share=share))
     except asyncio.CancelledError:
         return exit_codes.INTERRUPTED
     except (engine.EngineError, BatchError) as error:
@@ -80,21 +95,20 @@ def try_command(manifest: Path, train: bool, yes: bool, **where: Any) -> int:
         output.end()
     if code or output.metrics is None:
         return _explain_failure(code, output, trial, job)
-    if not train:
-        click.echo(f"passed: the job's code runs on {client.dataset}")
-    elif output.metrics:
-        _keep(state, client, output.metrics)
-        click.echo(f"trained alone; `umbel agent metrics {client.job.name}` shows this beside the job's model")
+    if train:
+        _keep(state, client, job, output, share=share)
     else:
-        click.echo("trained alone; the job has no evaluation, so there are no metrics to keep")
+        click.echo(f"passed: the job's code runs on {client.dataset}")
     return exit_codes.DONE
 
 
 class TrialOutput:
-    """Prints the output of a trial's process, but for its result."""
+    """Prints the output of a trial's process, but for its result and its facts."""
 
     def __init__(self) -> None:
         self.metrics: dict[int, dict[str, float]] | None = None
+        self.facts: TrialFacts | None = None
+        self.is_model_kept = False
         self.is_too_old = False
         self._unfinished = b""
 
@@ -104,10 +118,18 @@ class TrialOutput:
         self._unfinished = received[end:]
         for line in LINE.findall(received[:end]):
             text, is_result, result = line.partition(RESULT)
+            text, has_facts, facts = text.partition(FACTS)
             self.is_too_old |= TOO_OLD in line
-            click.echo(text.decode(errors="replace"), nl=bool(is_result and text))
+            click.echo(text.decode(errors="replace"), nl=bool((is_result or has_facts) and text))
+            if has_facts:
+                with contextlib.suppress(ValueError):  # the job's code can print anything
+                    self.facts = TypeAdapter(TrialFacts).validate_json(facts)
             if is_result:
                 self._take(result)
+
+    @property
+    def has_model(self) -> bool:
+        return self.facts is not None and self.facts.has_model
 
     def end(self) -> None:
         if self._unfinished:
@@ -174,7 +196,7 @@ def _with_one_task(client: FederatedClient) -> FederatedClient:
     return replace(client, resources={"requests": requests, "limits": limits})
 
 
-async def _run(trial: Trial, place: Path | SiloNamespace) -> int:
+async def _run(trial: Trial, place: Path | SiloNamespace, output: TrialOutput, *, share: bool) -> int:
     """Notes the trial in the audit record, and runs it. TERM and a closed terminal end it as Ctrl-C does."""
     site = trial.site
     task = asyncio.current_task()
@@ -182,16 +204,36 @@ async def _run(trial: Trial, place: Path | SiloNamespace) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    entry = entries.tried(trial.client, site, user_name(), whole=trial.request.train)
+    entry = entries.tried(trial.client, site, user_name(), whole=trial.request.train, shared=share)
     if isinstance(place, SiloNamespace):
         await writer.append(record_store(site.silo, place), [entry])
-        return await run_in_pod(trial, *place)
+        return await _run_with_claim(trial, place, output)
     async with trial_folder(trial, StateDirectory(place)) as folder:
         await writer.append(record_store(site.silo, place), [entry])
-        if site.slurm is not None:
-            return await run_on_slurm(trial, folder, SlurmCommands())
-        run = on_machine.run_in_container if site.container is not None else on_machine.run_as_process
-        return await run(trial, folder)
+        return await _run_in_folder(trial, folder, ModelFolders(place, trial.client.job.name), output)
+
+
+async def _run_in_folder(trial: Trial, folder: Path, models: ModelFolders, output: TrialOutput) -> int:
+    if trial.site.slurm is not None:
+        code = await run_on_slurm(trial, folder, SlurmCommands())
+    elif trial.site.container is not None:
+        code = await on_machine.run_in_container(trial, folder)
+    else:
+        code = await on_machine.run_as_process(trial, folder)
+    output.is_model_kept = trial.request.keeps and output.has_model and models.keep(trial.client.name, folder / STATE)
+    return code
+
+
+async def _run_with_claim(trial: Trial, place: SiloNamespace, output: TrialOutput) -> int:
+    """Runs the trial in a pod, which for a whole training has a claim for the model."""
+    claims = ModelClaims(*place, trial.site.silo, trial.client.job.name)
+    if not (trial.request.keeps and await claims.create(trial)):
+        return await run_in_pod(trial, *place)
+    try:
+        return await run_in_pod(replace(trial, request=replace(trial.request, model_folder=MODEL_FOLDER)), *place)
+    finally:
+        await claims.settle(trial, has_model=output.has_model)
+        output.is_model_kept = output.has_model
 
 
 def _explain_failure(code: int, output: TrialOutput, trial: Trial, job: FederatedJob) -> int:
@@ -224,16 +266,31 @@ def describe_memory_limit(client: FederatedClient, site: SiteFile) -> str:
     return f"its limit is {limit}, which you can raise in the site file's pods.{field}"
 
 
-def _keep(state: AgentState, client: FederatedClient, metrics: dict[int, dict[str, float]]) -> None:
-    result = TrainedAlone(
-        time=now(),
-        namespace=client.job.namespace,
-        dataset=client.dataset,
-        image=client.image,
-        client=client.client,
-        metrics=metrics,
-    )
-    state.run(lambda silo, place: AloneResult(silo, client.job.name, place).write(result))
+def _check_sharing(client: FederatedClient, job: FederatedJob) -> None:
+    """Raises CliError if it is known before the training that no job could be compared with it."""
+    if not client.image:
+        raise CliError("--share: a trial fits only a job with its image; ask for the manifest with spec.app.image")
+    if not job.spec.evaluation.every_rounds:
+        raise CliError("--share: spec.evaluation.everyRounds is 0, so there would be no metrics; omit the option")
+    if client.silo in job.spec.test_silos:
+        raise CliError("--share: this silo only evaluates in the job, and test silos are not compared; omit the option")
+
+
+def _keep(state: AgentState, client: FederatedClient, job: FederatedJob, output: TrialOutput, *, share: bool) -> None:
+    """Stores the metrics of a whole training, and says what is kept. Raises CliError."""
+    name = client.job.name
+    if output.is_model_kept:
+        click.echo(f"`umbel agent model {name} --alone` copies its model")
+    else:
+        _tell("its model is not kept" + ("" if output.facts else ", since the trial's Umbel is older than 0.7"))
+    if output.metrics:
+        keep_metrics(state, client, job, output.metrics, output.facts)
+        click.echo(f"trained alone; `umbel agent metrics {name}` shows this beside the job's model")
+    else:
+        click.echo("trained alone; the job has no evaluation, so there are no metrics to keep")
+    if share:
+        share_trial(state, client, job, output.facts)
+        click.echo("shared: a job with spec.results.compareWith that fits this trial is compared with its last metrics")
 
 
 def _tell(message: str) -> None:

@@ -7,6 +7,8 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from umbel.aggregation.gains import Gain, GainTotal, add_gains, compute_gains
+from umbel.common.baselines import ALONE, MIN_NAMED_SILOS, name_gain
 from umbel.common.files import replace
 from umbel.errors import CliError
 from umbel.manifest.checks.consistency import released
@@ -26,6 +28,7 @@ from umbel.simulation.sites import MOST_SILOS
 PAGE = "comparison.html"
 LONGEST_NAME = 100  # characters of a folder's name
 
+Measured = Mapping[str, Mapping[str, float]]  # by client and metric
 Simulate = Callable[[RunDirectory, SimulationPlan, str], SimulationResult]  # the text is the simulation's title
 
 
@@ -50,6 +53,7 @@ class ComparisonRunner:
                     raise CliError(str(error)) from None
         self._jobs = jobs
         self._has_baseline = any(prepared.plans[0].baseline for prepared in jobs.values())
+        self._federated: Measured = {}  # of the first job, from which the baselines are made, with the latest seed
         self.target = target
         self.folder = _folder(out)
         self.variants = [
@@ -93,6 +97,8 @@ class ComparisonRunner:
         ended = simulate(run, plan, f"{variant.name}, seed {seed}")
         if ended.outcome == STOPPED:
             return False
+        if number == 0:
+            self._federated = ended.measured if ended.outcome == "Complete" else {}
         failure = ended.reason if ended.outcome == "Failed" else ""
         report = run.report.relative_to(self.folder).as_posix()
         found = records.read(run.history)
@@ -107,10 +113,29 @@ class ComparisonRunner:
                 ended.sites,
                 all_warnings(run),
                 records.read_initial(run.initial_evaluation),
+                _compute_local_gains(plan, self._federated, ended.measured) if plan.baseline == "local" else (),
             )
         )
         replace(self.folder / PAGE, compare_page.render(self.variants, self.target, self.wanted).encode())
         return True
+
+
+def _compute_local_gains(plan: SimulationPlan, federated: Measured, alone: Measured) -> list[Gain]:
+    """Two clients are enough, since one user has all their data. Under DP-SGD a client measures only with noise."""
+    spec = plan.job.spec
+    if spec.privacy.differential_privacy:
+        return []
+    ranges = {metric.name: metric.range for metric in spec.metrics}
+    directions = {metric.name: metric.direction for metric in spec.metrics}
+    totals: dict[str, GainTotal] = {}
+    for client in federated.keys() & alone.keys():
+        baselines = {name_gain(ALONE, name): value for name, value in alone[client].items()}
+        add_gains(totals, compute_gains(federated[client], baselines, ranges, directions))
+    return [
+        {"baseline": ALONE, "metric": name, **total.summarize(direction)}
+        for name, direction in directions.items()
+        if (total := totals.get(name_gain(ALONE, name), GainTotal())).silos >= MIN_NAMED_SILOS
+    ]
 
 
 def _folder(out: Path | None) -> Path:

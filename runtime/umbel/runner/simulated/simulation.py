@@ -7,7 +7,7 @@ import json
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from io import TextIOWrapper
 from pathlib import Path
@@ -17,6 +17,7 @@ from umbel.aggregation.departures import explain_once
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.common import files
+from umbel.core.gain_keeper import NO_COMPARISON
 from umbel.core.round_record import RoundRecord
 from umbel.errors import CliError
 from umbel.manifest.checks.defaults import describe_defaults
@@ -29,6 +30,7 @@ from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
+from umbel.runner.alone.local import with_simulated_trials
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.model_records import write_model_records
@@ -111,6 +113,7 @@ class SimulationResult:
         simulated: The virtual time, in seconds.
         best: The round and the metric of the best model. It is empty if none was kept.
         sites: The metrics of the final models at each silo, if the plan asks for them.
+        measured: Each client's own metrics of its final model. It is empty if that was not evaluated.
     """
 
     outcome: str
@@ -122,6 +125,7 @@ class SimulationResult:
     best: str = ""
     resumed: int = 0  # rounds that came from a checkpoint
     sites: SiteMetrics = field(default_factory=dict)
+    measured: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
 
 
 def simulate(
@@ -169,6 +173,12 @@ def simulate(
     log = run.path / "clients.log"
     source = run.facts.source
     try:
+        with _logged(log):
+            plan = with_simulated_trials(run, plan, presenter.note)
+    except KeyboardInterrupt:
+        write_report(run)
+        return SimulationResult(STOPPED, "", 0, (), 0.0, 0.0)
+    try:
         with _logged(log), imports_from(source):
             plan = prepared(plan, run.server_state, source, presenter.note)
             return _train(run, plan, presenter, replace(machines, source=source, log=str(log)), faults)
@@ -195,6 +205,8 @@ def _train(
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
                 ended = tracked(run, plan, presenter, file, progress.run)
+            if isinstance(simulator, Baseline) or records.final(ended.recent):
+                ended = replace(ended, measured=simulator.measured)
             if plan.by_site and ended.outcome == "Complete":
                 ended = replace(ended, sites=at_sites(simulator, faults))
         except Exception:  # its text may quote a client's data, which a report never does
@@ -264,7 +276,7 @@ class _Progress:
         self._shown = 0.0
         self._last: records.Record | None = None
         self._initial: records.Record | None = None
-        self._worse_than_initial = ""  # that warning, while it holds
+        self._passing_warnings: set[str] = set()  # those that count only while they hold
         self._best: dict[str, Any] = {}
         self._faults = faults
         self._explained: set[str] = set()  # kinds of departures
@@ -278,7 +290,10 @@ class _Progress:
 
     def write_records(self) -> None:
         rounds = {self._run.model: self._simulator.version, self._run.best: self._best.get("round", 0)}
-        write_model_records(self._run, rounds, self._origin)
+        view = self._simulator.view()
+        is_published = view.gains and self._run.facts.outcome == "Complete"
+        origin = replace(self._origin, gains={str(view.round): list(view.gains)} if is_published else {})
+        write_model_records(self._run, rounds, origin)
 
     def run(self, history: Any) -> SimulationResult:
         began = time.monotonic()
@@ -375,9 +390,10 @@ class _Progress:
                 initial=self._initial,
             )
         )
-        if self._worse_than_initial and WORSE_THAN_INITIAL not in view.warnings:  # the model has recovered
-            self._run.facts.warnings.remove(self._worse_than_initial)
-        self._worse_than_initial = view.warnings.get(WORSE_THAN_INITIAL, "")
+        passing = {view.warnings[kind] for kind in (WORSE_THAN_INITIAL, NO_COMPARISON) if kind in view.warnings}
+        for warning in self._passing_warnings - passing:
+            self._run.facts.warnings.remove(warning)
+        self._passing_warnings = passing
         for warning in view.warnings.values():
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)

@@ -1,0 +1,97 @@
+"""The gain of a model over a baseline: the mean of the silos' differences, with a paired t interval.
+
+A silo's difference is the model's value of a metric less the baseline's, on the same held-out examples. The interval
+needs only the sums of the differences and of their squares, so it works under masks. Every silo has the same weight.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any
+
+from umbel.common.baselines import ALONE, INITIAL, name_gain
+
+CONFIDENCE = 0.95
+MAX_DIFFERENCE = 1e150  # its square is still a float
+
+Gain = dict[str, Any]  # as it is published; see `umbel.Run.gains`
+
+
+@dataclass(frozen=True, slots=True)
+class GainTotal:
+    """The sums for one metric and baseline, without rounding. ``better``: how many silos have improved."""
+
+    silos: int = 0
+    better: int = 0
+    differences: Fraction = Fraction()
+    squares: Fraction = Fraction()
+
+    def __add__(self, other: GainTotal) -> GainTotal:
+        return GainTotal(
+            self.silos + other.silos,
+            self.better + other.better,
+            self.differences + other.differences,
+            self.squares + other.squares,
+        )
+
+    def summarize(self, direction: int) -> Gain:
+        """Returns the mean with its interval, which needs two silos. A metric without a direction gets no count."""
+        mean = self.differences / self.silos
+        variance = max(Fraction(), self.squares - self.differences * mean) / (self.silos - 1)
+        half_width = compute_t_quantile(self.silos - 1) * math.sqrt(variance / self.silos)
+        interval = {"difference": float(mean), "low": float(mean) - half_width, "high": float(mean) + half_width}
+        return {"silos": self.silos, **interval, **({"better": self.better} if direction else {})}
+
+
+def compute_gains(
+    metrics: Mapping[str, float],
+    baselines: Mapping[str, float],
+    ranges: Mapping[str, tuple[float, float]],
+    directions: Mapping[str, int],
+) -> dict[str, GainTotal]:
+    """Returns what one silo adds to the sums. Both that and ``baselines`` have the names of `name_gain`.
+
+    Both values are clipped to the metric's range. If one is missing or not finite, the silo has no such gain.
+    """
+    gains = {}
+    for metric in metrics.keys() & ranges.keys():
+        low, high = ranges[metric]
+        for name in (name_gain(ALONE, metric), name_gain(INITIAL, metric)):
+            baseline = baselines.get(name, math.nan)
+            difference = min(max(float(metrics[metric]), low), high) - min(max(baseline, low), high)
+            if abs(difference) < MAX_DIFFERENCE:
+                is_better = difference * directions.get(metric, 0) > 0
+                gains[name] = GainTotal(1, int(is_better), Fraction(difference), Fraction(difference) ** 2)
+    return gains
+
+
+def add_gains(totals: dict[str, GainTotal], gains: Mapping[str, GainTotal]) -> None:
+    for name, gain in gains.items():
+        totals[name] = totals.get(name, GainTotal()) + gain
+
+
+@functools.cache
+def compute_t_quantile(degrees: int) -> float:
+    """Returns the t for which Student's distribution has `CONFIDENCE` between -t and t. A server has no SciPy."""
+    low, high = 0.0, math.pi / 2
+    while low < (angle := (low + high) / 2) < high:
+        if _compute_t_coverage(angle, degrees) < CONFIDENCE:
+            low = angle
+        else:
+            high = angle
+    return math.sqrt(degrees) * math.tan(angle)
+
+
+def _compute_t_coverage(angle: float, degrees: int) -> float:
+    """Returns the probability of |t| < sqrt(degrees) × tan(angle), which is a finite series in the angle's cosine."""
+    is_odd = degrees % 2
+    term = math.cos(angle) if is_odd else 1.0
+    series = 0.0
+    for power in range(is_odd, degrees - 1, 2):
+        series += term
+        term *= math.cos(angle) ** 2 * (power + 1) / (power + 2)
+    return (angle + math.sin(angle) * series) * 2 / math.pi if is_odd else math.sin(angle) * series

@@ -1,0 +1,124 @@
+"""Keeps the gains of ``spec.results.compareWith`` until the job is Complete.
+
+Nobody knows in advance which evaluation is the last, so the silos compare in each one. Only the last model's gains are
+published: a baseline stays the same from round to round, so a series of gains could be solved for the silos' values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Any
+
+from umbel.aggregation.gains import Gain, GainTotal, add_gains, compute_gains
+from umbel.aggregation.release import Reducer
+from umbel.common.baselines import ALONE, INITIAL, count_needed_silos, name_gain
+from umbel.core.round_record import RoundRecord
+from umbel.job import FederatedJob
+from umbel.rounds.events import EvaluationArrived
+from umbel.rounds.view import View
+
+NO_COMPARISON = "NoComparison"  # the kind of the warning
+NOT_EVALUATED = "the last model has no published evaluation"
+NO_VALUE = "the metric has no published value for the last model"
+SOURCES = {
+    ALONE: "a shared trial that fits (`umbel agent try --train --share`)",
+    INITIAL: "the initial model",
+}
+
+
+class GainKeeper:
+    """The gains of the newest evaluation. ``saved``: the coordinator's state in an earlier process."""
+
+    def __init__(self, job: FederatedJob, saved: Mapping[str, Any]) -> None:
+        spec = job.spec
+        self._baselines = tuple(dict.fromkeys(spec.results.compare_with or ()))
+        self._by_silo = spec.results.by_silo
+        self._test_silos = spec.test_silos
+        self._needed = count_needed_silos(spec.privacy.min_cohort, by_silo=self._by_silo)
+        self._ranges = {metric.name: metric.range for metric in spec.metrics}
+        self._directions = {metric.name: metric.direction for metric in spec.metrics}
+        state = saved.get("gains", {})
+        self._round: int = state.get("round", 0)
+        self._gains: list[Gain] = state.get("gains", [])
+        # Only with results by silo: the initial model's table, and each silo's baselines in the open evaluation.
+        self._initial_table: dict[str, Any] = state.get("initial", {})
+        self._sent_baselines: dict[str, Mapping[str, float]] = {}
+
+    def state(self) -> dict[str, Any]:
+        state = {"round": self._round, "gains": self._gains, "initial": self._initial_table}
+        return {"gains": state} if self._baselines else {}
+
+    def add_evaluation(self, event: EvaluationArrived, sums: Reducer) -> None:
+        """Adds an evaluation that has come without masks."""
+        if not self._baselines or event.silo in self._test_silos:
+            return
+        baselines = dict(event.baselines)
+        if self._by_silo:  # only the finished table says which values are withheld
+            self._sent_baselines[event.silo] = baselines
+        else:
+            add_gains(sums.gains, compute_gains(event.metrics, baselines, self._ranges, self._directions))
+
+    def close_evaluation(self, record: RoundRecord, sums: Reducer) -> None:
+        """Takes the gains from the sums, or from the record's table by silo, which gets the baselines too."""
+        if not self._baselines:
+            return
+        if record.is_initial:
+            self._initial_table = record.by_silo
+            return
+        rows = {silo: row for silo, row in record.by_silo.items() if silo not in self._test_silos}
+        for silo, row in rows.items():
+            baselines = self._collect_baselines(silo, row)
+            gains = compute_gains(row["metrics"], baselines, self._ranges, self._directions)
+            # Unlike the value that the silo has sent, this one is clipped, as the table's other values are.
+            row["baselines"] = {name: self._clip(name, baselines[name]) for name in sorted(gains)}
+            add_gains(sums.gains, gains)
+        published = {*record.evaluate, *(metric for row in rows.values() for metric in row["metrics"])}
+        if published:
+            self._round = record.round
+            self._gains = self._summarize(sums.gains, published)
+
+    def _clip(self, name: str, value: float) -> float:
+        low, high = self._ranges[name.partition(":")[2]]
+        return min(max(value, low), high)
+
+    def _collect_baselines(self, silo: str, row: Mapping[str, Any]) -> dict[str, float]:
+        """Returns what a silo has sent, without the values that the initial model's own table has withheld."""
+        shown = {ALONE: row["metrics"], INITIAL: self._initial_table.get(silo, {}).get("metrics", ())}
+        allowed = {name_gain(baseline, metric) for baseline in self._baselines for metric in shown[baseline]}
+        return {name: value for name, value in self._sent_baselines.pop(silo, {}).items() if name in allowed}
+
+    def _summarize(self, totals: Mapping[str, GainTotal], published: Collection[str]) -> list[Gain]:
+        """``published``: the metrics that have passed the privacy thresholds."""
+        gains = []
+        for baseline in self._baselines:
+            for metric, direction in self._directions.items():
+                total = totals.get(name_gain(baseline, metric), GainTotal())
+                gain: Gain = {"baseline": baseline, "metric": metric, "silos": 0}
+                if metric not in published:
+                    gain["reason"] = NO_VALUE if published else NOT_EVALUATED
+                elif total.silos < self._needed:
+                    have = "1 silo has" if total.silos == 1 else f"{total.silos} silos have"
+                    gain["reason"] = f"{have} a usable value from {SOURCES[baseline]}, and {self._needed} are needed"
+                else:
+                    gain |= total.summarize(direction)
+                gains.append(gain)
+        return gains
+
+    def complete_view(self, view: View) -> View:
+        """Adds the gains to the view of a Complete job. If a baseline has none, that is a warning from the first
+        evaluation on, so that nobody waits for days in vain."""
+        if not self._baselines:
+            return view
+        gains = self._gains
+        if view.phase == "Complete":
+            if not gains or self._round != view.round:
+                gains = self._summarize({}, ())
+            view = replace(view, gains=gains)
+        faults = []
+        for baseline in self._baselines:
+            reasons = [gain.get("reason", "") for gain in gains if gain["baseline"] == baseline]
+            if reasons and all(reasons):
+                faults.append(f"{baseline} gives no comparison, since {next(r for r in reasons if r != NO_VALUE)}")
+        warning = {NO_COMPARISON: f"spec.results.compareWith: {'; '.join(faults)}"} if faults else {}
+        return replace(view, warnings={**view.warnings, **warning})

@@ -1,0 +1,93 @@
+"""Trains each silo of a local run or a simulation alone, before round 1, if spec.results.compareWith has Alone.
+
+alone/<silo>/  the trial's log, its model, and its last evaluation, which a resumed run does not compute again
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from umbel.client.loader import imports_from, load
+from umbel.common import files, table_variable, trial_messages
+from umbel.common.baselines import ALONE, BaselineMetrics
+from umbel.errors import CliError, UmbelError
+from umbel.job import FederatedJob, Silo
+from umbel.manifest.read import mapping
+from umbel.provenance.data_digest import start_digest
+from umbel.report.units import short
+from umbel.runner import processes
+from umbel.runner.alone.model import write_alone_model
+from umbel.runner.alone.training import leave_others_out, say, train_alone
+from umbel.runner.directory import RunDirectory
+from umbel.runner.simulated.preparation import prepared
+from umbel.simulation.settings import SimulationPlan
+
+LOG = "trial.log"
+LAST = "evaluation.json"
+
+Note = Callable[[str], None]
+
+
+def run_trials(run: RunDirectory, job: FederatedJob, note: Note) -> dict[str, BaselineMetrics]:
+    """Returns each silo's last evaluation. Like its client, each trial has a process of its own."""
+
+    def train(silo: Silo, folder: Path) -> BaselineMetrics:
+        data = run.facts.data.get(silo.dataset)
+        request = trial_messages.TrialRequest(
+            mapping(run.job), silo.name, True, data, str(folder), [run.facts.source], keeps=True
+        )
+        table = table_variable.encode(run.facts.tables.get(silo.dataset, {}))
+        environment = processes.environment() | table | request.encode()
+        with (folder / LOG).open("wb") as log:
+            command = [sys.executable, "-P", "-m", trial_messages.MODULE]
+            ended = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        _, has_facts, facts = (folder / LOG).read_text("utf-8", "replace").rpartition(trial_messages.FACTS)
+        if ended.returncode or not has_facts:
+            raise CliError(processes.last_line(folder / LOG).removeprefix("umbel: "))
+        return BaselineMetrics(**json.loads(facts.splitlines()[0])["last"])
+
+    return _train_each(run, job, note, train)
+
+
+def with_simulated_trials(run: RunDirectory, plan: SimulationPlan, note: Note) -> SimulationPlan:
+    """Returns the plan with each silo's last evaluation. Like all simulated clients, the trials run in this process."""
+    source = run.facts.source
+
+    def train(silo: Silo, folder: Path) -> BaselineMetrics:
+        digest = start_digest(plan.dataset_for(silo.name).path)
+        with (folder / LOG).open("w", encoding="utf-8") as log, contextlib.redirect_stdout(log), imports_from(source):
+            own_plan = prepared(leave_others_out(plan, silo.name), folder, source, say)
+            training = train_alone(load(plan.job.spec.app.reference, [source]), own_plan, folder)
+        write_alone_model(folder / trial_messages.MODEL, training, digest.result())
+        return training.last
+
+    return plan if plan.baseline else replace(plan, trials=_train_each(run, plan.job, note, train))
+
+
+def _train_each(
+    run: RunDirectory, job: FederatedJob, note: Note, train: Callable[[Silo, Path], BaselineMetrics]
+) -> dict[str, BaselineMetrics]:
+    """A silo may be unable to train alone, as with a single class. It is then not compared, as in a real job."""
+    if ALONE not in (job.spec.results.compare_with or ()):
+        return {}
+    trials = {}
+    for silo in (silo for silo in job.spec.silos if silo.name not in job.spec.test_silos):
+        folder = run.path.resolve() / "alone" / silo.name
+        if not (folder / LAST).exists():
+            shutil.rmtree(folder, ignore_errors=True)  # what a stopped trial has left
+            folder.mkdir(parents=True, mode=0o700)
+            note(f"{silo.name} trains alone first ({short(folder / LOG)})")
+            try:
+                files.replace(folder / LAST, json.dumps(asdict(train(silo, folder))).encode())
+            except UmbelError as error:
+                note(f"warning: {silo.name} is not compared, since it has failed to train alone: {error}")
+                continue
+        trials[silo.name] = BaselineMetrics(**json.loads((folder / LAST).read_bytes()))
+    return trials
