@@ -386,6 +386,47 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [name, phase]
                   items: *metric
+                gains:
+                  description: The result of spec.results.compareWith, once the job is Complete.
+                  type: array
+                  maxItems: 68
+                  x-kubernetes-list-type: atomic
+                  items:
+                    description: One metric of the last model, against one baseline.
+                    type: object
+                    required: [baseline, metric, silos]
+                    properties:
+                      baseline:
+                        description: Alone or Initial.
+                        type: string
+                        maxLength: 16
+                      metric:
+                        description: The metric's name.
+                        type: string
+                        maxLength: 128
+                      silos:
+                        description: How many silos were compared.
+                        type: integer
+                        format: int64
+                        minimum: 0
+                      difference:
+                        description: The last model's value less the baseline's, as a mean over these silos.
+                        type: number
+                      low:
+                        description: The lower end of its 95 % interval.
+                        type: number
+                      high:
+                        description: The upper end of its 95 % interval.
+                        type: number
+                      better:
+                        description: In how many silos the last model is better, if the metric has a direction.
+                        type: integer
+                        format: int64
+                        minimum: 0
+                      reason:
+                        description: Why there is no comparison.
+                        type: string
+                        maxLength: 256
                 curve:
                   description: The released metrics of some rounds, spread over the whole job.
                   type: array

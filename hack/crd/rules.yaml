@@ -184,6 +184,12 @@ spec:
   message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply it again
   fieldPath: .rounds.total
   reason: FieldValueForbidden
+- rule: >-
+    !has(self.results.compareWith) || !('Alone' in self.results.compareWith)
+    || self.rounds.total == oldSelf.rounds.total
+  message: cannot change while spec.results.compareWith has Alone, as no trial would fit; delete the job and apply it again
+  fieldPath: .rounds.total
+  reason: FieldValueForbidden
 # What stopWhen says of a metric; loss is one without being listed.
 - rule: >-
     !has(self.rounds.stopWhen.metric) || self.rounds.stopWhen.metric == 'loss'

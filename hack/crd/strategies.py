@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.manifest import strategies
-from umbel.manifest.checks import consistency, initial_evaluation, preparation, programs, roles, scripts
+from umbel.manifest.checks import baselines, consistency, initial_evaluation, preparation, programs, roles, scripts
 from umbel.manifest.checks.compatibility import CONFLICTS, QUORUM_SILOS
 from umbel.manifest.checks.protection import EXCLUSIONS
 from umbel.manifest.fields.scalars import OBJECT
@@ -42,6 +42,7 @@ def of_spec() -> Iterator[Rule]:
         *scripts.EXCLUSIONS,
         *roles.EXCLUSIONS,
         *initial_evaluation.EXCLUSIONS,
+        *baselines.EXCLUSIONS,
     ):
         said, valid = exclusion.refusal(), f"!({exclusion.protection.cel} && ({exclusion.setting.cel}))"
         yield _rule(valid, exclusion.field, f"{said.fault}; {said.remedy}")

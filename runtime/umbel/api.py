@@ -20,11 +20,13 @@ from umbel.manifest.built import Job
 from umbel.manifest.fields.app import App
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import comparison, notebook, records
+from umbel.report.gains import gains_in
 from umbel.runner import datasets, final_rows, program_results, reporting, tables
 from umbel.runner.background import in_background
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
 from umbel.runner.local import opening_lines, run_job, write_results
+from umbel.runner.model_records import read_model_record
 from umbel.runner.planning import option_checks
 from umbel.runner.progress import PlainPresenter, ProgramPresenter, QuietPresenter
 from umbel.runner.simulated.compare_jobs import JobSource, PreparedJob, read_baselines, read_jobs, read_target
@@ -74,6 +76,16 @@ class Run:
         # A job without rounds has that evaluation as its history.
         evaluations = records.read(run.initial_evaluation) or records.read(run.history)
         return next((dict(records.labelled(record)) for record in evaluations if record.round == 0), {})
+
+    @property
+    def gains(self) -> list[dict[str, Any]]:
+        """The result of ``spec.results.compareWith``: a row for each ``baseline`` and ``metric``; empty without it.
+
+        ``difference`` is the last model's value less the baseline's, as a mean over ``silos`` silos. ``low`` and
+        ``high`` are the ends of its 95 % interval. ``better`` counts the silos that have improved, if the metric has a
+        direction. A row without a comparison has a ``reason`` instead.
+        """
+        return gains_in(read_model_record(RunDirectory.open(self.path)))
 
     @property
     def model(self) -> dict[str, Array]:

@@ -15,7 +15,7 @@ from rich.text import Text
 from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
 from umbel.common import exit_codes
 from umbel.manifest.stored import warn_of_changes
-from umbel.report.comparison import caveats, failures, local_note, site_table, table, warnings
+from umbel.report.comparison import caveats, failures, gain_notes, local_note, site_table, table, warnings
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
@@ -78,6 +78,8 @@ def _finish(comparing: ComparisonRunner, complete: bool) -> int:
         if rows:
             click.echo()
             _print_table(titles, rows)
+        for line in gain_notes(variants):
+            click.echo(f"gain    {line}")
         click.echo(f"report  {short(comparing.folder / PAGE)}")
     for line in (*failed, *warnings(variants), *caveats(variants)):
         click.echo(line, err=True)

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import click
 
-from umbel.analytics.report.export import export
+from umbel.analytics.report.export import export, export_gains
 from umbel.cli.options import OUT
-from umbel.errors import CliError
 from umbel.job import load
+from umbel.report.gains import gains_in
 from umbel.runner import program_results
 from umbel.runner.directory import RunDirectory
+from umbel.runner.model_records import read_model_record
 from umbel.runner.reporting import write_report
 
 
@@ -28,7 +29,7 @@ from umbel.runner.reporting import write_report
     "folder",
     type=click.Path(path_type=Path),
     metavar="FOLDER",
-    help="For an analysis: also write each table as CSV, each figure as SVG, and notes.txt into this folder.",
+    help="For an analysis or results.compareWith: also write tables as CSV, figures as SVG, and notes.txt here.",
 )
 def report_command(directory: Path, energy: Path | None, out: Path | None, folder: Path | None) -> int:
     """Write the report of the run in DIR again.
@@ -39,8 +40,10 @@ def report_command(directory: Path, energy: Path | None, out: Path | None, folde
     """
     run = RunDirectory.open(directory)
     if folder is not None:
-        if not (program_results.is_analysis(load(run.job)) and run.result.exists()):
-            raise CliError(f"--export: {directory} has no result of an analysis; leave the option out")
-        click.echo("\n".join(map(str, export(program_results.read(run), folder))))
+        if program_results.is_analysis(load(run.job)) and run.result.exists():
+            paths = export(program_results.read(run), folder)
+        else:
+            paths = export_gains(gains_in(read_model_record(run)), folder, directory)
+        click.echo("\n".join(map(str, paths)))
     click.echo(write_report(run, out, energy))
     return 0

@@ -20,6 +20,7 @@ from umbel.job import FederatedJob, load
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
+from umbel.report.gains import gain_lines, gains_in
 from umbel.report.scaling import scaling_lines
 from umbel.report.units import in_rounds, quoted, short
 from umbel.rounds.reasons import BUDGET_SPENT, SCRIPTS_ENDED, SOME_SCRIPTS_ENDED, STOP_CONDITION_MET
@@ -27,6 +28,7 @@ from umbel.runner import datasets, final_rows, tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
 from umbel.runner.local import last_round, opening_lines, run_job, write_results
+from umbel.runner.model_records import read_model_record
 from umbel.runner.planning import option_checks
 from umbel.runner.planning.transfer_time import link_speed
 from umbel.runner.progress import (
@@ -286,6 +288,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
         for line in describe_results(result.status.initial, result.status.history):
             click.echo(line)
     for line in *scaling_lines(scaling(run, job)), *by_silo_lines(with_silos):
+        click.echo(line)
+    for line in gain_lines(gains_in(read_model_record(run))):
         click.echo(line)
     if written.model:
         click.echo(f"model   {short(run.model)}")

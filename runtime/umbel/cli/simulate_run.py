@@ -24,10 +24,12 @@ from umbel.manifest.checks.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
+from umbel.report.gains import gain_lines, gains_in
 from umbel.report.scaling import scaling_lines
 from umbel.report.units import in_rounds, in_seconds, quoted, short
 from umbel.runner import datasets, tables
 from umbel.runner.directory import RunDirectory, fresh_path
+from umbel.runner.model_records import read_model_record
 from umbel.runner.planning.noise_plan import noise_plan
 from umbel.runner.planning.option_checks import for_rounds
 from umbel.runner.planning.pool_size import describe_population
@@ -172,6 +174,8 @@ def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResu
         click.echo(line)
     if any(record.by_silo or record.external for record in ended.recent):
         click.echo("\n".join(by_silo_lines(records.read(run.history))))
+    for line in gain_lines(gains_in(read_model_record(run))):
+        click.echo(line)
     rounds = ended.rounds - ended.resumed
     speed = f"{rounds / ended.seconds:.3g} rounds a second" if rounds else "no round"
     click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")

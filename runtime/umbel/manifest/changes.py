@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from umbel.common.baselines import ALONE
 from umbel.manifest.errors import path_of
 from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import Evaluation, Rounds
@@ -69,13 +70,14 @@ def mutable_while_running(old: FederatedJob, new: FederatedJob) -> list[str]:
 
 
 def _approved(old: FederatedJob, new: FederatedJob) -> Iterator[str]:
-    """Yields the fields that usually may change, but on which masks, noise or the sums of a program depend."""
+    """Yields the fields that usually may change, but on which masks, noise, trials or the sums of a program depend."""
     privacy = old.spec.privacy
     fixed = privacy.secure_aggregation or old.spec.app.program or old.spec.prepare
     others = {silo.name for silo in old.spec.silos} != {silo.name for silo in new.spec.silos}
     if (fixed and others) or old.spec.test_silos != new.spec.test_silos:
         yield "spec.silos"
-    if privacy.differential_privacy and old.spec.rounds.total != new.spec.rounds.total:
+    has_trials = ALONE in (old.spec.results.compare_with or ())
+    if (privacy.differential_privacy or has_trials) and old.spec.rounds.total != new.spec.rounds.total:
         yield "spec.rounds.total"
 
 

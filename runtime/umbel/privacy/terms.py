@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from umbel.common.baselines import ALONE, BaselineMetrics, name_gain, name_initial_model
 from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.manifest.merging import PREPARATION_KEY, merge
 from umbel.privacy import counts
@@ -138,6 +139,26 @@ class BoundedNoiseTerms(NoiseTerms):
 
 
 @dataclass(frozen=True)
+class ComparisonTerms:
+    """The settings of spec.results.compareWith. ``directions``: `Metric.direction`, by metric. ``rounds``, ``initial``:
+    what a trial must have had besides the other terms; 0 and "" without the baseline Alone."""
+
+    baselines: Sequence[str]
+    directions: Mapping[str, int]
+    rounds: int = 0
+    initial: str = ""
+
+    @classmethod
+    def of(cls, job: FederatedJob) -> ComparisonTerms | None:
+        spec = job.spec
+        baselines = sorted(set(spec.results.compare_with or ()))
+        directions = {metric.name: metric.direction for metric in spec.metrics}
+        if ALONE in baselines:
+            return cls(baselines, directions, spec.rounds.total, name_initial_model(spec.model.initial.uri))
+        return cls(baselines, directions) if baselines else None
+
+
+@dataclass(frozen=True)
 class JobTerms:
     """The settings of a job that a silo approves, and to which its client then holds the server.
 
@@ -175,6 +196,7 @@ class JobTerms:
     by_silo: bool = False
     preparation: Mapping[str, Any] | None = None  # see `umbel.manifest.preparation.terms_of`
     test_silos: Mapping[str, Mapping[str, Any]] | None = None
+    comparison: ComparisonTerms | None = None
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -185,6 +207,7 @@ class JobTerms:
         masks = job.spec.privacy.secure_aggregation or ""
         # In these jobs a silo's config can select rows or change what runs, so it has to be approved too.
         fixes_config = spec.app.program or spec.app.script or spec.prepare or spec.privacy.differential_privacy
+        fixes_config = fixes_config or spec.results.compare_with  # a trial must have had the same
         training_silos = [silo for silo in spec.silos if silo.role != "Evaluate"]
         listed_silos = [silo for silo in training_silos if masks or (fixes_config and silo.config)]
         silo_configs = spec.settings().own
@@ -215,6 +238,7 @@ class JobTerms:
             by_silo=spec.results.by_silo,
             preparation=terms_of(spec),
             test_silos={name: dict(silo_configs[name]) for name in sorted(spec.test_silos)} or None,
+            comparison=ComparisonTerms.of(job),
         )
 
     @classmethod
@@ -235,6 +259,8 @@ class JobTerms:
         """Raises ValueError, also for terms of a later version: a field that is ignored would not be enforced."""
         try:
             fields = dict(json.loads(text))
+            if fields.get("comparison") is not None:
+                fields["comparison"] = ComparisonTerms(**fields["comparison"])
             return cls(**fields | {"noise": fields.get("noise") and NoiseTerms.of(fields["noise"])})
         except (TypeError, RecursionError) as error:
             raise ValueError(f"these are not the terms of a job ({error})") from None
@@ -277,6 +303,7 @@ class JobTerms:
             weights=None,
             preparation=None,
             test_silos=None,
+            comparison=None,
         )
 
     def config_of(self, silo: str) -> dict[str, Any]:
@@ -291,13 +318,17 @@ class JobTerms:
 
     @property
     def sent_metrics(self) -> list[str]:
-        """The names under which silos send their metrics."""
+        """The names under which silos send their metrics, and their gains."""
+        if self.comparison is not None:
+            gains = (name_gain(baseline, name) for baseline in self.comparison.baselines for name in self.metrics)
+            return [*self.metrics, *gains]
         return counts.sent_names(self.ranges) if self.noise and self.noise.in_silos else list(self.metrics)
 
     @cached_property
     def text(self) -> str:
         """The canonical JSON. It has newer fields only if they are set, so that other terms keep their digests."""
         unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None, "test_silos": None}
+        unset["comparison"] = None
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
@@ -312,7 +343,7 @@ def needs_terms(job: FederatedJob) -> bool:
     privacy = job.spec.privacy
     protected = privacy.secure_aggregation or privacy.differential_privacy
     approved = spec.app.program or spec.prepare or spec.server.spool or spec.results.by_silo or spec.test_silos
-    return bool(protected or approved)
+    return bool(protected or approved or spec.results.compare_with)
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:
@@ -340,6 +371,7 @@ class PrivacyFile:
     job's allowance too, for the ledger's debit to hold. ``table``: how the data set's table is read, and which of its
     columns are on offer. ``declared_loss``: DP-SGD has to run in Umbel's own loop. ``undebited``: the
     ledger has not debited the job yet, so the client may only do its preflight until the file is replaced.
+    ``trials``: the shared trials that fit the job if its data are theirs, the latest first.
     """
 
     terms: JobTerms
@@ -349,12 +381,14 @@ class PrivacyFile:
     table: Mapping[str, Any] = field(default_factory=dict)
     declared_loss: bool = False
     undebited: bool = False
+    trials: Sequence[BaselineMetrics] = ()
 
     @classmethod
     def from_text(cls, text: str) -> PrivacyFile:
         """Raises ValueError."""
         try:
             fields = dict(json.loads(text))
+            fields["trials"] = tuple(BaselineMetrics(**trial) for trial in fields.get("trials", ()))
             return cls(**fields | {"terms": JobTerms.from_text(json.dumps(fields.get("terms")))})
         except TypeError as error:
             raise ValueError(f"this is not a privacy file ({error})") from None
@@ -369,6 +403,8 @@ class PrivacyFile:
             fields["declared_loss"] = True
         elif not (self.declared_loss and noise is not None and noise.in_silos):
             del fields["declared_loss"]
+        if not self.trials:
+            del fields["trials"]
         if not self.undebited:
             del fields["undebited"]
         return json.dumps(fields, sort_keys=True)

@@ -21,6 +21,7 @@ FILE = "origin.json"
 HUB = "Hub"
 RUN = "Run"
 SIMULATION = "Simulation"
+TRIAL = "Trial"  # one silo has trained the model alone
 UNRECORDED_RELEASE = "0.5.0 or earlier"
 
 
@@ -45,6 +46,7 @@ class Origin:
     silos: list[dict[str, str]] = field(default_factory=list)
     edits: dict[str, float] = field(default_factory=dict)
     tensors: dict[str, Any] = field(default_factory=dict)
+    gains: dict[str, list[dict[str, Any]]] = field(default_factory=dict)  # under the round of the last model
 
     def with_ending(self, outcome: str, message: str, rows: Iterable[SiloRow]) -> Origin:
         """``message``: the job's last. Of a silo's row, only its part in the rounds is kept."""

@@ -74,6 +74,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
             "partialUpdates": sum(attempt.get("partial", 0) for attempt in committed.values()),
         },
         "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
+        **({"gains": origin.gains[str(round)]} if str(round) in origin.gains else {}),
         "privacy": _describe_privacy(origin, history),
         "personalModels": origin.personal_models,
         "repeatable": not obstacles,

@@ -126,6 +126,7 @@ class EvaluationArrived:
     examples: int
     metrics: Mapping[str, float]
     columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
+    baselines: tuple[tuple[str, float], ...] = ()  # only `umbel.core.gain_keeper` reads them
 
 
 @value

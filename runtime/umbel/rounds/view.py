@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from umbel.privacy.noise import MAX_PARTICIPATIONS
 from umbel.rounds import preflight, reasons, transitions
@@ -47,6 +48,7 @@ class View:
     evaluation_timeout: float = 0.0
     rounds_without_a_silo: int = 0  # with the next: in a row, and 0 unless every round asks every silo
     rounds_with_late_evaluations: int = 0
+    gains: Sequence[dict[str, Any]] = ()  # see `umbel.core.gain_keeper`
 
 
 def view_of(state: State, now: float) -> View:

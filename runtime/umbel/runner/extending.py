@@ -41,6 +41,9 @@ def extend(run: RunDirectory, total: int) -> dict[str, Any]:
     if job.spec.privacy.differential_privacy is not None:
         fault = "spec.privacy.differentialPrivacy has divided its budget among the rounds that the run began with"
         raise CliError(f"--rounds {total}: {fault}; start a new run, which spends a budget of its own")
+    if job.spec.results.compare_with:
+        fault = "spec.results.compareWith compares one model, after the rounds that the run began with"
+        raise CliError(f"--rounds {total}: {fault}; start a new run")
     if run.model.exists() and not run.checkpoints():
         raise CliError(f"{run.server_state} has no checkpoint to continue; start a new run from {run.model}")
     with _checkpoints(run, job) as store:

@@ -15,11 +15,12 @@ import asyncio
 import math
 import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
 from umbel.common import files
+from umbel.common.baselines import BaselineMetrics
 from umbel.job import FederatedJob
 from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import ineffective
@@ -97,7 +98,11 @@ def run_job(
     for warning in datasets.mix_warnings(run.facts.mixed):
         presenter.note(f"warning: {warning}")
     if needs_terms(job):
-        _write_privacy_files(run, job)
+        try:
+            _write_privacy_files(run, job, _train_alone(run, job, presenter))
+        except KeyboardInterrupt:
+            presenter.close()
+            return RunResult("Stopped", "", None)
     commands = _command_lines(run, job, identities, debugged)
     if run.facts.remote:
         terms = hosting.settle_terms(run, job, presenter)
@@ -143,12 +148,22 @@ def _command_lines(run: RunDirectory, job: FederatedJob, identities: Identities,
     )
 
 
-def _write_privacy_files(run: RunDirectory, job: FederatedJob) -> None:
+def _train_alone(run: RunDirectory, job: FederatedJob, presenter: Presenter) -> dict[str, BaselineMetrics]:
+    if not job.spec.results.compare_with:
+        return {}
+    from umbel.runner.alone.local import run_trials  # imports the simulator, which other runs do not need
+
+    return run_trials(run, job, presenter.note)
+
+
+def _write_privacy_files(run: RunDirectory, job: FederatedJob, trials: Mapping[str, BaselineMetrics]) -> None:
     """Writes each silo's approval of the job. A local run needs no other, since one user owns all its silos."""
     terms = JobTerms.of(job)
     for silo in job.spec.silos:
         asked = terms.program or terms.preparing_silos
         approved = PrivacyFile(terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if asked else {})
+        if silo.name in trials:
+            approved = replace(approved, trials=[trials[silo.name]])
         run.silo(silo.name).mkdir(parents=True, exist_ok=True, mode=0o700)
         files.replace(run.silo_privacy(silo.name), approved.text.encode())
 

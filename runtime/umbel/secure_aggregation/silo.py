@@ -73,6 +73,7 @@ class OpenSum:
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
     steps: list[int] = field(default_factory=list)
     metrics: PendingMetrics | None = None
+    min_survivors: int = 0  # see `MetricWords`
     revealed: bool = False
     out: bool = False
 
@@ -166,7 +167,7 @@ class MaskingSilo:
                 # They stayed pending until now, because a dropout before this step makes the sum begin again.
                 if self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
                     del self.pending_metrics[open_sum.context.kind]
-                yield from self._mask_metrics(silo_sum, open_sum.metrics.reducer)
+                yield from self._mask_metrics(open_sum, silo_sum, open_sum.metrics.reducer)
         elif kind == "survivors":
             signature = silo_sum.confirm(step.survivors.names)
             self._check_survivors(open_sum, silo_sum)
@@ -248,11 +249,12 @@ class MaskingSilo:
             old_silos = ", ".join(sorted(silo for silo, keys in silo_sum.keys.items() if not keys.carries))
             raise Objection(f"{old_silos if silo_sum.context.carries else 'the server'}: {OLD_ENCODING}")
 
-    def _mask_metrics(self, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
+    def _mask_metrics(self, open_sum: OpenSum, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
         """Yields the masked vector in chunks, as the fields of SumSteps."""
         terms = self.terms
         entries = silo_sum.census.values() if silo_sum.context.census else None
         layout = MetricWords(silo_sum.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
+        open_sum.min_survivors = layout.min_survivors
         long_numbers = layout.long_numbers() if silo_sum.has_carries else []
         blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), long_numbers)
         data = b"".join(block.tobytes() for block in blocks)
@@ -265,6 +267,8 @@ class MaskingSilo:
         earlier = self._journal.find(open_sum.context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
+        if len(silo_sum.survivors) < open_sum.min_survivors:
+            raise Objection("after these dropouts, a gain of spec.results.compareWith could rest on too few silos")
         if open_sum.context.kind == UPDATES and sum(entry.survivors.values()) < self.terms.min_examples:
             raise Objection("the survivors have fewer examples than spec.privacy.minExamples")
         return entry

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 from umbel.aggregation.fixed_point import Words
+from umbel.aggregation.gains import compute_gains
 from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.task_batch import JoinedJob
@@ -79,6 +80,9 @@ def mask_evaluation(silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, mod
         raise UnfitUpdate("BAD_EXAMPLES")
     metrics = metrics_of(report, silo.terms.metrics)
     _store_metrics(silo, pb.SumContext.EVALUATION_METRICS, task, model_digest, report.num_examples, metrics)
+    if silo.terms.comparison is not None:
+        gains = compute_gains(metrics, report.baselines, silo.terms.ranges, silo.terms.comparison.directions)
+        silo.pending_metrics[pb.SumContext.EVALUATION_METRICS].reducer.gains = gains
     fields = {name: getattr(report, name) for name in PLAIN_EVALUATION_FIELDS}
     return pb.Evaluation(**fields, num_examples=1)  # the real number is in the sum of metrics
 

@@ -87,7 +87,8 @@ class EngineDriver:
         """Returns the engine's view. It shows the end of the job only after its last round is released and saved."""
         view = self.engine.view(self.clock())
         ended = view.phase in TERMINAL and not self.finished.is_set()
-        return replace(view, phase="Releasing", reason=RELEASING, message="") if ended else view
+        view = replace(view, phase="Releasing", reason=RELEASING, message="") if ended else view
+        return self.coordinator.recorder.gains.complete_view(view)
 
     async def run(self) -> None:
         """Do the queued steps until the job has ended and its state is saved, or until `stop`."""

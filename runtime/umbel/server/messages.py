@@ -9,6 +9,7 @@ from typing import Any
 from umbel.aggregation.strategy import Strategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
+from umbel.common.baselines import name_initial_model
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
@@ -125,6 +126,7 @@ def welcome(
             job_uid=uid,
             epoch=epoch,
             seed=job.spec.seed,
+            initial_model=name_initial_model(job.spec.model.initial.uri),
             config_json=json.dumps(config),
             local_parameters=[*job.spec.model.local_parameters, *patterns(name for name, _ in down.frozen)],
             model_layout=layout(down),

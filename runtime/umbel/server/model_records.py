@@ -82,4 +82,5 @@ class ModelRecords:
             self._log("record_failed", reason=str(error))
 
     def _with_ending(self, ended: View) -> Origin:
-        return self._origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))
+        origin = replace(self._origin, gains={str(ended.round): list(ended.gains)} if ended.gains else {})
+        return origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))

@@ -38,14 +38,18 @@ class JobAtSilo:
     exists: bool = True
     refusal: str = ""
     installed: bool = False
+    comparison: str = ""  # what spec.results.compareWith sends, and whether a trial fits
 
 
 def sections(job: JobAtSilo) -> list[Section]:
+    compared = [Statement("Comparison", job.comparison)] if job.comparison else []
     described = [
         Section("In short", [*overview.in_short(job.request, job.terms, job.status, job.refusal)]),
         Section("The job", [*_job(job)]),
         Section("Which data is read", [*_data(job)]),
-        Section("What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, job.request)]),
+        Section(
+            "What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, job.request), *compared]
+        ),
         Section("Differential privacy", [*protection.guarantee(job.terms, job.spending)]),
         Section("What is kept, and for how long", [*_kept(job)]),
         Section("What is not protected", [*protection.limits(job.terms, job.site)]),

@@ -62,10 +62,12 @@ def decided(
     return entry if answer is None else {**entry, "answer": asdict(answer)}
 
 
-def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool) -> Entry:
+def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool, shared: bool = False) -> Entry:
     """Notes a trial before its code runs. ``whole``: all of the training, and not only a few steps."""
     job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "dataset": client.dataset}
     entry: Entry = {"audit": TRIED, **job, "image": client.image, "client": client.client, "whole": whole, "by": by}
+    if shared:
+        entry["shared"] = True
     return {**entry, "local_code": list(site.local_code)} if site.local_code else entry
 
 

@@ -23,6 +23,7 @@ from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_na
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, signing_key, update_grants
 from umbel_operator.agent.settings.privacy import DatasetBudget
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.trials.shared import find_fitting
 from umbel_operator.digest import digest
 from umbel_operator.kube.kubeconfig import AccessError
 
@@ -177,4 +178,5 @@ async def _file(store: PrivacyStore, claim: PrivacyClaim, grants: Grants, manage
     settings = {} if table is None else table.for_client(terms.analysis, terms.preparation)
     order = None if ledger is None else claim.order(ledger)
     declared_loss = claim.site.policy.privacy.declared_loss
-    return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss, claim.is_put_off(grants)).text
+    trials = await find_fitting(store, client, terms)
+    return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss, claim.is_put_off(grants), trials).text

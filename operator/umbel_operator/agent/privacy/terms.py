@@ -71,6 +71,7 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         "minCohort": terms.min_cohort >= client.privacy["minCohort"],
         "minExamples": terms.min_examples >= client.privacy["minExamples"],
         "bySilo": not (terms.by_silo and terms.noise),
+        "compareWith": not (terms.comparison and (terms.noise or terms.program)),
         "rulesApplyTo": bool(terms.secure_aggregation) or not rules_on_sum(terms),
     }
     if terms.secure_aggregation:

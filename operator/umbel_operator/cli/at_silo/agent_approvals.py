@@ -24,6 +24,7 @@ from umbel_operator.cli.at_silo.agent_audit import record_store, refuse_if_damag
 from umbel_operator.cli.at_silo.agent_privacy import read_grants
 from umbel_operator.cli.at_silo.agent_series import SeriesOptions, approve_series, series_lines
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.kept_trials import comparison_lines
 from umbel_operator.cli.at_silo.stored_approvals import (
     BUSY,
     TRIES,
@@ -60,6 +61,7 @@ def pending(everything: bool, **where: Any) -> None:
             *series_lines(request, stored, state),
             *spending_lines(request, state),
             *_mapping_lines(request, state),
+            *comparison_lines(request, state),
         ]
         lines = [*_asked_for(request), *of_site, *details(request, [other for other, _ in known])]
         click.echo("\n  ".join([f"\n{request.name}:", *lines]))

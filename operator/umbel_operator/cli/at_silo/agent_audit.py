@@ -130,6 +130,7 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
         case entries.TRIED:
             code = f"the code in {', '.join(entry['local_code'])}" if "local_code" in entry else entry["image"]
             extent = "the whole training" if entry["whole"] else "a few steps"
+            extent += ", to be shared" if entry.get("shared") else ""
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
         case entries.GONE:
             return str(entry.get("detail", ""))

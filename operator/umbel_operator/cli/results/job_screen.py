@@ -14,6 +14,7 @@ from umbel.common import silo_rows
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
+from umbel.report.gains import describe_gains
 from umbel.report.units import describe_times_left, in_rounds
 from umbel_operator.cli.overview import job_state
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find, seconds
@@ -78,6 +79,7 @@ def lines(job: Object, *, now: float | None = None, all_silos: bool = False) -> 
     if times:
         yield _labeled("time", times)
     yield from (_labeled("metric", line) for line in _learning(status))
+    yield from (_labeled("gain", _printable(line)) for line in describe_gains(status.get("gains") or ()))
     yield from (_labeled("updates", line) for line in _cut_short(status))
     privacy = status.get("privacy") or {}
     if "epsilon" in privacy:

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 import click
 
-from umbel.analytics.report.export import export
+from umbel.analytics.report.export import export, export_gains
 from umbel.cli.options import OUT, add_alias
 from umbel.common import kept_log
 from umbel.errors import CliError
@@ -21,6 +21,7 @@ from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.fields.scalars import LABEL
 from umbel.report.energy.settings import Energy
 from umbel.report.energy.settings import read as read_energy
+from umbel.report.gains import gains_in
 from umbel.report.page import render
 from umbel_operator import names
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
@@ -99,7 +100,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
     "folder",
     type=click.Path(path_type=Path),
     metavar="FOLDER",
-    help="For an analysis: also write each table as CSV, each figure as SVG, and notes.txt into this folder.",
+    help="For an analysis or results.compareWith: also write tables as CSV, figures as SVG, and notes.txt here.",
 )
 @click.option(
     "--energy",
@@ -140,11 +141,12 @@ def report(
             for path in export(json.loads(results[job_results.RESULT]), folder) if folder else ():
                 click.echo(path)
             return page
-        if folder is not None:
-            raise CliError(f"--export: {job} has no result of an analysis; leave the option out")
         if live is not None and runs_program(live["spec"]):
             raise CliError(f"{job}: {volumes.FAULTS['no results']}")
-        return render(await job_report.read_report(kube, volume, live, image or volume.image, assumptions))
+        training = await job_report.read_report(kube, volume, live, image or volume.image, assumptions)
+        for path in export_gains(gains_in(training.model_record), folder, job) if folder else ():
+            click.echo(path)
+        return render(training)
 
     page = with_hub(kubeconfig, context, work)
     target = out or Path(f"{job}.html")

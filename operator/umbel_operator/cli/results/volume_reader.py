@@ -56,6 +56,7 @@ class VolumeClaim:
     user: Object | None = None
     labels: Mapping[str, str] = field(default_factory=dict)
     removing: bool = False
+    stop_seconds: int = 0  # with 0, the reading pod's object goes before its container has ended
 
 
 @contextlib.asynccontextmanager
@@ -169,7 +170,7 @@ async def _reader(kube: Kube, claim: VolumeClaim) -> AsyncIterator[str]:
             await _running(kube, claim.namespace, name)
             yield name
     finally:
-        await kube.delete(POD, name, claim.namespace, grace_seconds=0)
+        await kube.delete(POD, name, claim.namespace, grace_seconds=claim.stop_seconds)
 
 
 @contextlib.contextmanager

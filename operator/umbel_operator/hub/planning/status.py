@@ -74,6 +74,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
         ("initialMetrics", _metrics({"evaluate": initial.get("evaluate", {})}) or before.get("initialMetrics")),
+        ("gains", answer.get("gains") or before.get("gains")),
         ("curve", answer.get("curve") or before.get("curve")),
         ("warnings", _warnings(answer) if answer else before.get("warnings")),
         ("model", view.model),

@@ -33,6 +33,8 @@ def list_agent_needs(job: FederatedJob) -> list[AgentNeed]:
         needs.append(AgentNeed((0, 5), "a script with spec.app.config or with terms"))
     if spec.app.keep_files:
         needs.append(AgentNeed((0, 7), "spec.app.keepFiles"))
+    if spec.results.compare_with:
+        needs.append(AgentNeed((0, 7), "spec.results.compareWith"))
     return needs
 
 

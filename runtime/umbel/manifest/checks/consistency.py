@@ -11,7 +11,16 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from umbel.manifest import strategies
-from umbel.manifest.checks import compatibility, initial_evaluation, preparation, programs, protection, roles, scripts
+from umbel.manifest.checks import (
+    baselines,
+    compatibility,
+    initial_evaluation,
+    preparation,
+    programs,
+    protection,
+    roles,
+    scripts,
+)
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.job import FederatedJob, Spec
@@ -288,4 +297,5 @@ CHECKS = (
     scripts.refusals,
     roles.refusals,
     initial_evaluation.refusals,
+    baselines.refusals,
 )

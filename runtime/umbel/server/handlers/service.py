@@ -106,6 +106,13 @@ class FederationService:
         self._traffic.requests["PutEvaluation", "OK"] += 1
         metrics = metrics_of(report, self._metrics)
         event = ev.EvaluationArrived(
-            silo, report.epoch, report.round, report.attempt, report.num_examples, metrics, tuple(report.columns)
+            silo,
+            report.epoch,
+            report.round,
+            report.attempt,
+            report.num_examples,
+            metrics,
+            tuple(report.columns),
+            tuple(report.baselines.items()),
         )
         return self._driver.take_evaluation(event)

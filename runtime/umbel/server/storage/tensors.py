@@ -26,11 +26,17 @@ DIGESTS: dict[str, Any] = {"sha256": hashlib.sha256, "xxh3": xxhash.xxh3_128}
 def write_model(path: Path, layout: Layout, model: NDArray[np.uint8], about: Mapping[str, str] | None = None) -> str:
     """Write a model, with ``about`` among its metadata. Returns the hexadecimal SHA-256 of the file. Raises OSError."""
     specs = [(t.name, t.dtype, t.shape, t.nbytes) for t in layout.tensors]
+    metadata = describe_layout(layout)
+    header = header_of(specs, {**FILE_METADATA, **metadata, **(about or {})})
+    return _write(path, [memoryview(header), model.data], "sha256")
+
+
+def describe_layout(layout: Layout) -> dict[str, str]:
+    """Returns the metadata that name a model's buffers and its frozen weights."""
     metadata = {"buffers": json.dumps([t.name for t in layout.tensors if t.buffer])}
     if layout.frozen:
         metadata["frozen"] = json.dumps(dict(layout.frozen))
-    header = header_of(specs, {**FILE_METADATA, **metadata, **(about or {})})
-    return _write(path, [memoryview(header), model.data], "sha256")
+    return metadata
 
 
 def write_arrays(path: Path, arrays: Mapping[str, Array], algorithm: str = "sha256") -> str:

@@ -234,6 +234,7 @@ class Publication:
             "metrics": self._shown.latest,
             "history": self._shown.pooled_rounds(),
             **({"initial": without_silos(self._shown.initial)} if self._shown.initial else {}),
+            **({"gains": list(view.gains)} if view.gains else {}),
             "curve": list(self._shown.curve),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,
