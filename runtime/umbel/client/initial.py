@@ -23,9 +23,9 @@ import numpy as np
 
 from umbel.client.environment import workdir
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
-from umbel.client.files import write_tensors
 from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.client.usercode import shared_imports
 from umbel.common import exit_codes
 from umbel.common.failure import exception_text
@@ -37,8 +37,9 @@ from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
 from umbel.sdk.arrays import as_array
-from umbel.sdk.context import Context
-from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.call import Call
+from umbel.sdk.context import Context, changed
+from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, Array, is_float, matches
@@ -94,11 +95,8 @@ def make(
     """
     seed_globals(seed, 0, "")
     patterns = list(local)
-    returned = app.initial(
-        Context(
-            config=config, seed=seed, _only_initial=views, _without_values=not values, _local_parameters=tuple(patterns)
-        )
-    )
+    call = Call(only_initial=views, without_values=not values, local_parameters=tuple(patterns))
+    returned = app.initial(changed(Context(config=config, seed=seed), call))
     if not isinstance(returned, Mapping) or not returned:
         raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
     _check_patterns([name for name in returned if isinstance(name, str)], patterns)
@@ -147,11 +145,12 @@ def check_job(
     zeros = fields.pop("zeros", None)
     evaluates_initial = fields.pop("evaluates_initial", False)
     pulls = strategies.has(name, Trait.PERSONAL_MODEL) and fields["strategy_parameters"].get("lambda")
-    terms = GradientTerms(
+    additions = GradientAdditions(
         anchor={} if pulls else None, correction={} if strategies.has(name, Trait.PLAIN_SGD) else None
     )
     single = strategies.has(name, Trait.SINGLE_UPDATES)
-    job = Context(config=config, seed=seed, _terms=terms, _local_parameters=local, _single_updates=single, **fields)
+    call = Call(gradient_additions=additions, local_parameters=local, single_updates=single)
+    job = changed(Context(config=config, seed=seed, **fields), call)
     try:
         app.check_job(job)
         if made:

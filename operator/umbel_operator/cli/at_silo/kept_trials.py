@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from umbel.client.own_metrics import OwnEvaluation
+from umbel.client.reporting.own_metrics import OwnEvaluation
 from umbel.common.baselines import DATA, describe_code, describe_training, list_differences, name_initial_model
 from umbel.common.trial_messages import TrialFacts
 from umbel.errors import CliError

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from umbel.common.baselines import INITIAL, MIN_NAMED_SILOS, MIN_SILOS
 from umbel.manifest.checks.compatibility import TEST_SILOS, Setting
+from umbel.manifest.checks.privacy_conflicts import NOISE, Exclusion
 from umbel.manifest.checks.programs import PROGRAM
-from umbel.manifest.checks.protection import NOISE, Exclusion
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.job import Spec
 

@@ -16,8 +16,8 @@ from umbel.manifest.checks import (
     compatibility,
     initial_evaluation,
     preparation,
+    privacy_conflicts,
     programs,
-    protection,
     roles,
     scripts,
 )
@@ -291,7 +291,7 @@ CHECKS = (
     _model,
     _server,
     _tracking,
-    protection.refusals,
+    privacy_conflicts.refusals,
     programs.refusals,
     preparation.refusals,
     scripts.refusals,

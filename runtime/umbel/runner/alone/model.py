@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib.metadata import version
 from pathlib import Path
 
-from umbel.client.files import write_tensors
+from umbel.client.storage.tensor_files import write_tensors
 from umbel.provenance.data_digest import DataDigest
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import TRIAL, Origin
