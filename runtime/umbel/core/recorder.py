@@ -10,6 +10,7 @@ from umbel.aggregation.member_dp import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
 from umbel.aggregation.round import RoundResult
 from umbel.core.best import describe_if_best
+from umbel.core.gain_keeper import GainKeeper
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_results import EvaluationSums
@@ -43,6 +44,7 @@ class Recorder:
         self.best: Mapping[str, Any] = board.get("best", {})
         self.published: Mapping[str, float] = saved.get("published", {})  # for scripts: each metric's last value
         self.idle_since = now
+        self.gains = GainKeeper(job, saved)
         self._job = job
         self._scalars = scalars
         self._releaser = releaser_of(job, noise)
@@ -173,6 +175,7 @@ class Recorder:
 
     def add_evaluation(self, event: ev.EvaluationArrived) -> None:
         self._evaluation.add(event.silo, event.examples, event.metrics)
+        self.gains.add_evaluation(event, self._evaluation.training)
 
     def record_of(self, round: int, now: float, date: float) -> RoundRecord:
         """Returns the record of the committed round, or a new one if only its model is evaluated."""
@@ -187,6 +190,7 @@ class Recorder:
         record.by_silo = self._evaluation.by_silo()
         record.external = self._evaluation.external()
         record.set_metrics("evaluate", released)
+        self.gains.close_evaluation(record, self._evaluation.training)
         if self._job.spec.app.script:
             self.published = {**self.published, **released.values}
         record.evaluation = {"silos": action.silos, "missing": action.missing}
