@@ -242,6 +242,13 @@ spec:
               fieldPath: .rounds.total
               reason: FieldValueForbidden
             - rule: >-
+                !has(self.results.compareWith) || !('Alone' in self.results.compareWith) || self.rounds.total
+                == oldSelf.rounds.total
+              message: cannot change while spec.results.compareWith has Alone, as no trial would fit;
+                delete the job and apply it again
+              fieldPath: .rounds.total
+              reason: FieldValueForbidden
+            - rule: >-
                 !has(self.rounds.stopWhen.metric) || self.rounds.stopWhen.metric == 'loss' || self.metrics.exists(m,
                 m.name == self.rounds.stopWhen.metric)
               messageExpression: >-
@@ -955,6 +962,44 @@ spec:
                 has(m.max)) && (has(self.evaluation.initial) && self.evaluation.initial))'
               message: true is incompatible with spec.privacy.differentialPrivacy, unless a metric has
                 min and max; give it both, or leave it out
+              fieldPath: .evaluation.initial
+            - rule: '!(has(self.results.compareWith) && ((has(self.analysis) || has(self.app.program))
+                && !has(self.prepare)))'
+              message: analysis or spec.app.program is incompatible with spec.results.compareWith, which
+                compares trained models; leave it out
+              fieldPath: .results.compareWith
+            - rule: '!(has(self.results.compareWith) && (has(self.pool)))'
+              message: a pool is incompatible with spec.results.compareWith, which compares within each
+                silo; list the silos in spec.silos
+              fieldPath: .pool
+            - rule: '!(has(self.results.compareWith) && (has(self.privacy.differentialPrivacy)))'
+              message: privacy.differentialPrivacy is incompatible with spec.results.compareWith, whose
+                values are outside the budget; leave one of the two out
+              fieldPath: .privacy.differentialPrivacy
+            - rule: '!(has(self.results.compareWith) && (has(self.continueFrom)))'
+              message: continuing a job is incompatible with spec.results.compareWith, whose baselines
+                begin at the initial model; leave one of the two out
+              fieldPath: .continueFrom
+            - rule: '!(has(self.results.compareWith) && (self.rounds.total == 0))'
+              message: 0 is incompatible with spec.results.compareWith, which needs a trained model; use
+                1 or more
+              fieldPath: .rounds.total
+            - rule: '!(has(self.results.compareWith) && (self.evaluation.everyRounds == 0))'
+              message: 0 is incompatible with spec.results.compareWith, which needs the last model's metrics;
+                use 1 or more
+              fieldPath: .evaluation.everyRounds
+            - rule: >-
+                !(has(self.results.compareWith) && (size(self.silos) > 0 && size(self.silos) - size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')) < (self.results.bySilo ? 2 : 5)))
+              message: this number of training silos is incompatible with spec.results.compareWith, from
+                whose result a silo could work out the others' values; list at least 5, or at least 2
+                with spec.results.bySilo
+              fieldPath: .silos
+            - rule: >-
+                !(has(self.results.compareWith) && 'Initial' in self.results.compareWith && (!(has(self.evaluation.initial)
+                && self.evaluation.initial)))
+              message: 'false is incompatible with spec.results.compareWith: Initial, which needs that
+                evaluation; set it to true, or leave Initial out, as a script with `rounds` has to'
               fieldPath: .evaluation.initial
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
@@ -3137,7 +3182,27 @@ spec:
                       message: cannot change once the job exists; apply a new job, which may continue
                         this one with spec.continueFrom
                       reason: FieldValueForbidden
+                  compareWith:
+                    description: >-
+                      Publish by how much the last model's metrics differ from these baselines, as a mean
+                      over the training silos with a paired interval. Alone: each silo's shared trial;
+                      rounds.total then cannot change. Initial: the initial model, which needs evaluation.initial.
+                      Needs 5 silos, or 2 with bySilo. Default: none.
+                    type: array
+                    minItems: 1
+                    maxItems: 2
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                      enum: [Alone, Initial]
                 default: {}
+                x-kubernetes-validations:
+                - rule: 'has(self.compareWith) ? has(oldSelf.compareWith) && self.compareWith == oldSelf.compareWith
+                    : !has(oldSelf.compareWith)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .compareWith
               limits:
                 description: Limits on what one member sends.
                 type: object
@@ -4090,6 +4155,48 @@ spec:
                     value:
                       description: Its value.
                       type: number
+              gains:
+                description: The result of spec.results.compareWith, once the job is Complete.
+                type: array
+                maxItems: 68
+                x-kubernetes-list-type: atomic
+                items:
+                  description: One metric of the last model, against one baseline.
+                  type: object
+                  required: [baseline, metric, silos]
+                  properties:
+                    baseline:
+                      description: Alone or Initial.
+                      type: string
+                      maxLength: 16
+                    metric:
+                      description: The metric's name.
+                      type: string
+                      maxLength: 128
+                    silos:
+                      description: How many silos were compared.
+                      type: integer
+                      format: int64
+                      minimum: 0
+                    difference:
+                      description: >-
+                        The last model's value less the baseline's, as a mean over these silos.
+                      type: number
+                    low:
+                      description: The lower end of its 95 % interval.
+                      type: number
+                    high:
+                      description: The upper end of its 95 % interval.
+                      type: number
+                    better:
+                      description: In how many silos the last model is better, if the metric has a direction.
+                      type: integer
+                      format: int64
+                      minimum: 0
+                    reason:
+                      description: Why there is no comparison.
+                      type: string
+                      maxLength: 256
               curve:
                 description: The released metrics of some rounds, spread over the whole job.
                 type: array

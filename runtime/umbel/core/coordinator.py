@@ -138,6 +138,7 @@ class Coordinator:
             "settings": self._settings,
             **({"published": dict(self.recorder.published)} if self.recorder.published else {}),
             **self.columns.state(),
+            **self.recorder.gains.state(),
         }
 
     @property

@@ -14,12 +14,14 @@ them. So the smaller one of B and C withholds its count too.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from typing import Any
 
 from umbel.aggregation.details import has_rare_class, wilson
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
+from umbel.common.baselines import BaselineMetrics
 from umbel.job import FederatedJob
 from umbel.privacy.counts import ACCURACY
 from umbel.sdk.pooled import BY_CLASS, CURVES
@@ -99,6 +101,16 @@ class EvaluationSums:
             if interval:
                 intervals[name] = interval
         return {"examples": released.examples, "metrics": metrics, "intervals": intervals}
+
+
+def describe_evaluation(data: str, examples: int, metrics: Mapping[str, float], min_examples: int) -> BaselineMetrics:
+    """Returns one silo's finite values, and those that a table by silo would withhold; none for a threshold of 0."""
+    sums = Reducer(dict.fromkeys(metrics, (-math.inf, math.inf)))
+    if min_examples:
+        sums.add(examples, metrics)
+    small = {name for name, total in sums.sums.items() if total.examples < min_examples}
+    finite = {name: float(value) for name, value in metrics.items() if math.isfinite(value)}
+    return BaselineMetrics(data, examples, finite, sorted(small | _find_rare_class_metrics(sums, min_examples)))
 
 
 def accuracy_interval(name: str, value: float, examples: int) -> list[float]:

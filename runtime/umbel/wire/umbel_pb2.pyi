@@ -159,7 +159,7 @@ class Failure(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "preflight", "code")
+    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "initial_model", "preflight", "code")
     class CodeEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -186,6 +186,7 @@ class Welcome(_message.Message):
     ALGORITHM_FIELD_NUMBER: _ClassVar[int]
     NOISE_JSON_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
+    INITIAL_MODEL_FIELD_NUMBER: _ClassVar[int]
     PREFLIGHT_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
@@ -207,9 +208,10 @@ class Welcome(_message.Message):
     algorithm: Algorithm
     noise_json: str
     program: Program
+    initial_model: str
     preflight: Preflight
     code: _containers.ScalarMap[str, str]
-    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ..., code: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., initial_model: _Optional[str] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ..., code: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Preflight(_message.Message):
     __slots__ = ("task", "evaluates")
@@ -620,7 +622,7 @@ class Commit(_message.Message):
     def __init__(self, digest: _Optional[bytes] = ..., padding: _Optional[bytes] = ...) -> None: ...
 
 class Evaluation(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled", "columns")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled", "columns", "baselines")
     class MetricsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -635,6 +637,13 @@ class Evaluation(_message.Message):
         key: str
         value: Cells
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Cells, _Mapping]] = ...) -> None: ...
+    class BaselinesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
     JOB_UID_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
@@ -643,6 +652,7 @@ class Evaluation(_message.Message):
     METRICS_FIELD_NUMBER: _ClassVar[int]
     POOLED_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    BASELINES_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
     round: int
     attempt: int
@@ -651,7 +661,8 @@ class Evaluation(_message.Message):
     metrics: _containers.ScalarMap[str, float]
     pooled: _containers.MessageMap[str, Cells]
     columns: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ...) -> None: ...
+    baselines: _containers.ScalarMap[str, float]
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ..., baselines: _Optional[_Mapping[str, float]] = ...) -> None: ...
 
 class Cells(_message.Message):
     __slots__ = ("kind", "keys", "values")

@@ -14,6 +14,7 @@ from umbel.aggregation.release import Reducer
 from umbel.client.connection import messages
 from umbel.client.connection.current_link import Link
 from umbel.client.privacy import privacy_file
+from umbel.client.privacy.own_baselines import OwnBaselines
 from umbel.client.privacy.silo_aggregation import PlainAggregation, SiloAggregation
 from umbel.client.reporting import notices, sent_rounds
 from umbel.client.reporting.explanations import too_few_for_results
@@ -72,6 +73,7 @@ class Protection:
         self._file = file
         self._approved = approved
         self.silo = silo
+        self.baselines = OwnBaselines(approved, silo, state)
         self._state = state
         self._notes_rounds = notes_rounds
         self._pod_messages = pod_messages
@@ -223,6 +225,8 @@ class Protection:
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
+        if isinstance(reply, pb.Evaluation):
+            await self.baselines.add_to(reply, running.task)
         if isinstance(reply, pb.Evaluation) and self.by_silo:
             return self._withhold_small_metrics(running, reply)
         if not isinstance(reply, pb.Decline):

@@ -23,6 +23,7 @@ class OwnEvaluation(NamedTuple):
     examples: int
     metrics: Mapping[str, float]
     pooled: Mapping[str, float] = {}
+    setup: Mapping[str, str] = {}  # see `umbel.common.baselines`
 
 
 def note(state: Path, job_uid: str, found: OwnEvaluation) -> None:
@@ -34,6 +35,11 @@ def note(state: Path, job_uid: str, found: OwnEvaluation) -> None:
 def note_pooled(state: Path, job_uid: str, round: int, metrics: Mapping[str, float]) -> None:
     """Appends the job's published metrics of a round, which the server tells with a later message."""
     _append(state, {"job": job_uid, "round": round, "pooled": dict(sorted(metrics.items()))})
+
+
+def note_setup(state: Path, job_uid: str, round: int, setup: Mapping[str, str]) -> None:
+    """Appends the settings and the data digest behind a round's evaluation."""
+    _append(state, {"job": job_uid, "round": round, "setup": dict(setup)})
 
 
 def _append(state: Path, line: Mapping[str, object]) -> None:
@@ -52,6 +58,10 @@ def parse(content: bytes) -> list[OwnEvaluation]:
     for line in content.splitlines():
         with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
             given = json.loads(line)
+            if "setup" in given and given["job"] == job:
+                own = rounds[int(given["round"])]
+                rounds[own.round] = own._replace(setup=dict(given["setup"]))
+                continue
             if "pooled" in given:
                 if given["job"] == job:
                     own = rounds[int(given["round"])]
