@@ -75,7 +75,8 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
     missing = CliError(f"{state.job}: has no metrics here; {why}")
     try:
-        state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
+        files = [own_metrics.FILE, own_metrics.SETUP_FILE]
+        state.copy(content, on_volume=files, in_folder=[f"{directory.STATE}/{name}" for name in files])
     except NoClientState as error:
         if uid:
             raise

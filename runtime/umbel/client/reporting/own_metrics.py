@@ -14,6 +14,7 @@ from typing import NamedTuple
 log = logging.getLogger("umbel.client")
 
 FILE = "own-metrics.jsonl"
+SETUP_FILE = "own-setups.jsonl"  # `parse` takes its lines after those of the other
 
 
 class OwnEvaluation(NamedTuple):
@@ -39,15 +40,15 @@ def note_pooled(state: Path, job_uid: str, round: int, metrics: Mapping[str, flo
 
 def note_setup(state: Path, job_uid: str, round: int, setup: Mapping[str, str]) -> None:
     """Appends the settings and the data digest behind a round's evaluation."""
-    _append(state, {"job": job_uid, "round": round, "setup": dict(setup)})
+    _append(state, {"job": job_uid, "round": round, "setup": dict(setup)}, SETUP_FILE)
 
 
-def _append(state: Path, line: Mapping[str, object]) -> None:
+def _append(state: Path, line: Mapping[str, object], name: str = FILE) -> None:
     try:
-        with (state / FILE).open("a", encoding="utf-8") as file:
+        with (state / name).open("a", encoding="utf-8") as file:
             file.write(json.dumps(line) + "\n")
     except OSError as error:
-        log.warning("%s cannot be written, so it lacks round %s: %s", state / FILE, line["round"], error.strerror)
+        log.warning("%s cannot be written, so it lacks round %s: %s", state / name, line["round"], error.strerror)
 
 
 def parse(content: bytes) -> list[OwnEvaluation]:
