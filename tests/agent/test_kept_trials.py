@@ -1,0 +1,131 @@
+"""What a whole trial keeps: its model, and metrics that count only for a job that they fit."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from agent.federation import IMAGE
+from agent.test_trials import BODY_AND_HEAD, Silo
+from commands import umbel
+from journeys import datasets, study
+from needs import linux_only
+from safetensors.numpy import load_file
+from umbel_cluster.api import Api
+from unit.operator.agent.silo import client, site_file
+
+from umbel.cli.main import run
+from umbel.client.reporting import own_metrics
+from umbel.common.trial_messages import MODEL, TrialRequest
+from umbel_operator import kube
+from umbel_operator.agent.trials.in_pod import MODEL_FOLDER, trial_pod
+from umbel_operator.agent.trials.models import RECORD, ModelClaims, ModelFolders
+from umbel_operator.agent.trials.trial import Trial
+from umbel_operator.kube import kubeconfig
+
+pytestmark = [pytest.mark.process, linux_only]
+
+
+@pytest.fixture
+def silo(tmp_path: Path) -> Silo:
+    return Silo(tmp_path)
+
+
+def test_the_latest_model_is_kept_with_its_private_parameters_until_it_is_removed(silo: Silo) -> None:
+    (silo.folder / "counting.py").write_text(BODY_AND_HEAD["client"])
+    silo.site["process"]["appPath"].append(str(silo.folder))
+    silo.ask("try", silo.write(), "--train", "--yes")
+    silo.ask("try", silo.write(app={"client": "counting:app"}, model={"localParameters": ["head"]}), "--train", "--yes")
+    datasets.spoil(silo.data, "client")
+    silo.ask("try", silo.write(), "--train", "--yes", fails=True)
+    assert len(list(silo.state.rglob("*.safetensors"))) == 1
+
+    out = silo.folder / "own.safetensors"
+    silo.ask("model", "study", "--alone", "-o", out)
+    assert load_file(out) == {"body": 3, "head": 103}
+    assert "is the model of study after round 3" in umbel("verify", out)
+    record = json.loads((silo.folder / "own.record.json").read_text())
+    assert (record["madeBy"], record["metrics"], record["data"]["examples"]) == (
+        "Trial",
+        {"evaluate": {"loss": 106}},
+        20,
+    )
+
+    assert "is not the name of a job" in silo.ask("model", "..", "--alone", "--remove", fails=True)
+    silo.ask("model", "study", "--alone", "--remove")
+    assert "has no model that it has trained alone" in silo.ask("model", "study", "--alone", "-o", out, fails=True)
+    assert "106" in silo.ask("metrics", "study")
+
+
+def test_a_link_in_place_of_the_model_is_not_kept(tmp_path: Path) -> None:
+    (tmp_path / RECORD).touch()
+    (tmp_path / MODEL).symlink_to(RECORD)
+    assert not ModelFolders(tmp_path, "study").keep("trial-1", tmp_path)
+
+
+def test_the_page_says_whether_a_shared_trial_fits(silo: Silo) -> None:
+    study.write_rows(silo.data, study.make_rows("south"))
+    app = {"client": "risk:app", "image": IMAGE, "config": {"rate": 1.0}}
+    job = silo.folder / "job.yaml"
+
+    def show(**changes: Any) -> str:
+        job.write_text(json.dumps(study.make_manifest(**{"app": app} | changes)))
+        return " ".join(silo.ask("show", "--manifest", job).split())
+
+    assert "The hub's server sees this silo's own values for these models" in show()
+    silo.ask("try", job, "--train", "--yes")
+    assert "has no shared trial that fits. " in show()
+    silo.ask("try", job, "--train", "--share", "--yes")
+    assert "the whole training, to be shared" in silo.ask("audit")
+    assert "fits, if its client finds the same data" in show(app=app | {"config": {"rate": 1}})
+    assert "differs in the seed, rounds.total." in show(seed=5, rounds={"total": 4})
+    assert "differs in the image, the config." in show(app=app | {"image": IMAGE[:-1] + "1", "config": {}})
+    assert "differs in the initial model." in show(model={"initial": {"from": "Checkpoint", "uri": "/start"}})
+    silo.ask("try", job, "--unshare")
+    assert "has no shared trial that fits. " in show()
+
+
+def test_alone_is_shown_only_beside_rounds_with_its_rows(silo: Silo, capsys: pytest.CaptureFixture[str]) -> None:
+    silo.ask("try", silo.write(), "--train", "--yes")
+    stored = silo.state / "alone/study.json"
+    trial = json.loads(stored.read_text())
+    state = silo.add_client() / "state"
+    for number, examples, changes in ((1, 32, {}), (2, 32, {"data": "sha256:another"}), (3, 20, {})):
+        own_metrics.note(state, "uid", own_metrics.OwnEvaluation(number, examples, {"loss": 0.5}))
+        own_metrics.note_setup(state, "uid", number, trial["setup"] | changes)
+    run(["agent", "metrics", "study", *silo.options()])
+    table, notes = capsys.readouterr()
+    assert [line.endswith("-") for line in table.splitlines()[1:]] == [False, True, True]
+    assert "2 of the 3 rounds, since it differs in the data, the held-out examples (32, and the job has 20)" in notes
+
+    del trial["setup"], trial["examples"]  # as Umbel 0.6.0 has stored it
+    stored.write_text(json.dumps(trial))
+    run(["agent", "metrics", "study", *silo.options()])
+    table, notes = capsys.readouterr()
+    assert "-" not in table
+    assert "unchecked: it is of Umbel 0.6 or older" in notes
+
+
+@pytest.mark.api
+async def test_only_the_latest_complete_claim_stays(api: Api) -> None:
+    cluster = kube.Kube(kubeconfig.load(api.kubeconfig))
+    claims = ModelClaims(cluster, "default", "hospital-a", "study")
+    request = TrialRequest({}, "hospital-a", train=True, keeps=True, model_folder=MODEL_FOLDER)
+    try:
+        for name, has_model, latest in (("trial-1", True, 1), ("trial-2", False, 1), ("trial-3", True, 3)):
+            trial = Trial(replace(client(), name=name), site_file(), request, print, print)
+            assert await claims.create(trial)
+            await claims.settle(trial, has_model=has_model)
+            assert await claims.find_latest() == (f"trial-{latest}", trial.client.image)
+        listed = await cluster.list(kube.PVC, "default", selector="umbel.dev/trained-alone")
+        (kept,) = (claim for claim in listed if "deletionTimestamp" not in claim["metadata"])
+        assert kept["spec"]["resources"]["requests"]["storage"] == trial.site.state.size
+        volumes = trial_pod(trial, "default", None)["spec"]["volumes"]
+        assert {"claimName": "trial-3"} in [volume.get("persistentVolumeClaim") for volume in volumes]
+        assert await claims.remove()
+        assert await claims.find_latest() is None
+    finally:
+        await cluster.close()

@@ -1,0 +1,78 @@
+"""A study with spec.results.compareWith on code/risk.py, and its right results by NumPy, scikit-learn and SciPy."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from manifests import job_manifest, silo_entries
+from scipy import special, stats
+from sklearn.metrics import brier_score_loss
+
+SILOS = ("east", "north", "south", "west", "wharf")
+APPS = {"client": {"client": "risk:app"}, "script": {"script": "risk.py", "args": ["{data}"], "sample": "risk.py"}}
+BOTH: dict[str, Any] = {"results": {"compareWith": ["Alone", "Initial"]}, "evaluation": {"initial": True}}
+
+
+def make_rows(silo: str) -> np.ndarray:
+    """Returns 30 rows for the training, and then a number of held-out ones that differs between the silos."""
+    generator = np.random.default_rng(list(silo.encode()))
+    features = generator.normal(size=(generator.integers(110, 200), 8))
+    return np.column_stack([generator.random(len(features)) < special.expit(features.sum(1) / 2), features])
+
+
+def write_rows(folder: Path, rows: np.ndarray) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    np.savetxt(folder / "rows.csv", rows, delimiter=",")
+
+
+def make_manifest(code: str = "client", names: Sequence[str] = SILOS, **changes: Any) -> dict[str, Any]:
+    spec = {
+        "app": dict(APPS[code]),
+        "rounds": {"total": 3 if code == "client" else 10},
+        "metrics": [{"name": "auc", "better": "Higher"}],
+        "results": {"compareWith": ["Alone"]},
+        "silos": silo_entries(names, "{silo}"),
+    }
+    return job_manifest("study", spec | changes)
+
+
+def write_study(folder: Path, code: str = "client", names: Sequence[str] = SILOS, **changes: Any) -> Path:
+    shutil.copy(Path(__file__).parent / "code/risk.py", folder)
+    for silo in names:
+        write_rows(folder / silo, make_rows(silo))
+    (folder / "simulation.yaml").write_text(json.dumps({"data": {silo: silo for silo in names}}))
+    (folder / "job.yaml").write_text(json.dumps(make_manifest(code, names, **changes)))
+    return folder / "job.yaml"
+
+
+def train(silos: Sequence[str]) -> np.ndarray:
+    """With one step in a round, FedAvg is gradient descent on the pooled rows."""
+    rows = np.concatenate([make_rows(silo)[:30] for silo in silos])
+    weights = np.zeros(8)
+    for _ in range(3):
+        weights -= (special.expit(rows[:, 1:] @ weights) - rows[:, 0]) @ rows[:, 1:] / len(rows)
+    return weights
+
+
+def measure_loss(weights: np.ndarray, silo: str) -> float:
+    rows = make_rows(silo)[30:]
+    return float(brier_score_loss(rows[:, 0], special.expit(rows[:, 1:] @ weights)))
+
+
+def expect_gain(baseline: str, metric: str, federated: Sequence[float], other: Sequence[float], within: float) -> Any:
+    low, high = stats.ttest_rel(federated, other).confidence_interval()
+    differences = np.subtract(federated, other)
+    better = sum(differences < 0 if metric == "loss" else differences > 0)
+    numbers = {"difference": differences.mean(), "low": low, "high": high, "silos": len(other), "better": better}
+    return pytest.approx({"baseline": baseline, "metric": metric, **numbers}, abs=within)
+
+
+def expect_loss_gain(baseline: str, silos: Sequence[str] = SILOS) -> Any:
+    other = [measure_loss(train([silo]) if baseline == "Alone" else np.zeros(8), silo) for silo in silos]
+    return expect_gain(baseline, "loss", [measure_loss(train(silos), silo) for silo in silos], other, 1e-6)

@@ -1,0 +1,128 @@
+"""spec.results.compareWith in a simulation, and in all that shows its result."""
+
+from __future__ import annotations
+
+import csv
+import json
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+from commands import umbel as command
+from journeys.study import BOTH, SILOS, expect_loss_gain, make_rows, measure_loss, train, write_rows, write_study
+from manifests import silo_entries
+from scipy import stats
+
+import umbel
+from umbel.aggregation.gains import compute_gains, compute_t_quantile
+from umbel.report.gains import describe_gains
+from umbel.runner.simulated import simulation_checkpoints
+
+
+def simulate(job: Path) -> umbel.Run:
+    run = umbel.simulate(job, out=job.parent / "run", quiet=True)
+    assert run.outcome == "Complete"
+    return run
+
+
+def edit_code(folder: Path, old: str, new: str) -> None:
+    (folder / "risk.py").write_text((folder / "risk.py").read_text().replace(old, new))
+
+
+@pytest.mark.parametrize("degrees", [1, 2, 3, 4, 7, 30, 999])
+def test_the_quantile_is_scipys(degrees: int) -> None:
+    assert compute_t_quantile(degrees) == pytest.approx(stats.t.ppf(0.975, degrees), rel=1e-9)
+
+
+def test_values_are_clipped_a_tie_is_no_improvement_and_nan_is_no_value() -> None:
+    gains = compute_gains({"m": 7.0}, {"Alone:m": 3.0, "Initial:m": float("nan")}, {"m": (0, 1)}, {"m": 1})
+    assert {name: (gain.silos, gain.better, gain.differences) for name, gain in gains.items()} == {"Alone:m": (1, 0, 0)}
+
+
+def test_the_sentences() -> None:
+    auc = {"baseline": "Alone", "metric": "auc", "silos": 8, "difference": 0.0521, "low": 0.0212, "high": 0.083}
+    error = {"baseline": "Initial", "metric": "error", "silos": 5, "difference": -120.0, "low": -250.2, "high": 10.2}
+    assert describe_gains([auc | {"better": 7}, error]) == [
+        "AUC 0.052 above training alone (95 % interval 0.021 to 0.083); better in 7 of 8 silos",
+        "error 120 below the initial model (95 % interval -10 to 250); over 5 silos",
+    ]
+
+
+def test_only_the_last_model_has_gains_and_they_are_in_the_report_and_the_export(tmp_path: Path) -> None:
+    run = simulate(write_study(tmp_path, **BOTH, metrics=[{"name": "auc"}, {"name": "recall"}]))
+    assert expect_loss_gain("Alone") in run.gains
+    assert expect_loss_gain("Initial") in run.gains
+    assert run.model["weights"] == pytest.approx(train(SILOS), abs=1e-6)
+    assert not run.warnings
+    assert [gain["metric"] for gain in run.gains if "better" in gain] == ["loss", "loss"]
+    assert "Alone" not in (run.path / "server/state/history.jsonl").read_text()
+    sentences = describe_gains(run.gains)
+    assert sentences[-1].startswith("no comparison of recall with the initial model: the metric has no published value")
+    assert all(sentence in run.report.read_text() for sentence in sentences)
+
+    command("report", run.path, "--export", tmp_path / "paper")
+    rows = csv.DictReader((tmp_path / "paper/gains.csv").read_text("utf-8-sig").splitlines())
+    lows = [gain["low"] for gain in run.gains if gain["silos"]]
+    assert [float(row["95 % from"]) for row in rows] == pytest.approx(lows, rel=1e-3)
+    assert len(ElementTree.parse(tmp_path / "paper/gains.svg").findall(".//{*}rect")) == 4
+
+
+def test_with_too_few_trials_the_job_is_complete_and_says_why(tmp_path: Path) -> None:
+    job = write_study(tmp_path)
+    edit_code(tmp_path, "return 30", "return 30 // (ctx.silo != 'west' or 'alone' not in ctx.state_dir.parts)")
+    run = simulate(job)
+    assert all(gain.keys() == {"baseline", "metric", "silos", "reason"} for gain in run.gains)
+    (warning,) = run.warnings
+    assert "4 silos have a usable value from a shared trial that fits" in warning
+    assert "and 5 are needed" in command("report", run.path, "--export", tmp_path / "paper", fails=True)
+
+
+def test_an_earlier_evaluation_does_not_stand_in_for_the_last(tmp_path: Path) -> None:
+    job = write_study(tmp_path, **BOTH | {"results": {"compareWith": ["Initial"]}})
+    edit_code(tmp_path, "        _, held_out =", "        assert ctx.round < 3\n        _, held_out =")
+    assert {gain["reason"] for gain in simulate(job).gains} == {"the last model has no published evaluation"}
+
+
+def test_results_by_silo_show_the_baselines_and_keep_withheld_values_and_test_silos_out(tmp_path: Path) -> None:
+    training = SILOS[:4]
+    silos = [*silo_entries(training, "{silo}"), {"name": "wharf", "dataset": "wharf", "role": "Evaluate"}]
+    job = write_study(tmp_path, **BOTH | {"results": BOTH["results"] | {"bySilo": True}}, silos=silos)
+    rare = make_rows("east")
+    rare[33:, 0] = 0
+    rare[30:33, 0] = 1
+    write_rows(tmp_path / "east", rare)
+    run = simulate(job)
+    # A second silo's AUC is withheld to protect that of east.
+    assert {(gain["metric"], gain["silos"]) for gain in run.gains} == {("auc", 2), ("loss", 4)}
+    table = json.loads((run.path / "server/state/history.jsonl").read_text().splitlines()[-1])["bySilo"]
+    assert all(("Alone:auc" in table[silo]["baselines"]) == ("auc" in table[silo]["metrics"]) for silo in training)
+    assert table["west"]["baselines"]["Alone:loss"] == pytest.approx(measure_loss(train(["west"]), "west"))
+    assert "baselines" not in table["wharf"]
+    assert "<th>auc</th><th>alone</th><th>initial</th>" in run.report.read_text()
+
+
+def test_a_resumed_simulation_has_both_baselines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulation_checkpoints, "EVERY_SECONDS", 0)
+    job = write_study(tmp_path, **BOTH)
+    stop = "if ctx.round == 3 and 'alone' not in ctx.state_dir.parts: raise KeyboardInterrupt\n        "
+    edit_code(tmp_path, "return umbel.Update", f"{stop}return umbel.Update")
+    run = umbel.simulate(job, out=tmp_path / "run", quiet=True)
+    assert (run.outcome, run.gains) == ("Stopped", [])
+    edit_code(tmp_path, stop, "assert 'alone' not in ctx.state_dir.parts\n        ")
+    assert "gain    AUC 0." in command("simulate", "--resume", run.path)
+    assert expect_loss_gain("Alone") in run.gains
+    assert expect_loss_gain("Initial") in run.gains
+
+
+def test_a_comparison_with_the_local_baseline_has_the_line(tmp_path: Path) -> None:
+    job = write_study(tmp_path, names=SILOS[:3], results={})
+    output = command("compare", job, "--baselines=local", "--seeds=1", "--out", tmp_path / "out")
+    (sentence,) = describe_gains([expect_loss_gain("Alone", SILOS[:3]).expected])
+    assert sentence in output
+    assert sentence in (tmp_path / "out/comparison.html").read_text()
+
+
+def test_a_population_and_a_remote_silo_are_refused(tmp_path: Path) -> None:
+    job = write_study(tmp_path)
+    assert "is about listed silos" in command("simulate", job, "--population=9", "--dataset=d{client}", fails=True)
+    assert "cannot train it alone" in command("run", job, "--remote=east", "--listen=127.0.0.1:1", fails=True)
