@@ -21,6 +21,7 @@ WEIGHTED = {"silos": silo_entries("abc", "d"), "strategy__weights": {"a": 1, "b"
 SCRIPT = {"image": "a", "script": "train.py"}
 TEST_SILOS = [{"name": name, "dataset": "d", "role": "Evaluate"} for name in "xyz"]
 TESTED = {"silos": [*silo_entries("abc", "d"), TEST_SILOS[0]], "results__bySilo": True}
+COMPARED = {"results__compareWith": ["Alone"]}
 SPOOL = {"server__spool": "Encrypted"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 
@@ -164,6 +165,14 @@ AT_APPLY: list[dict[str, Any]] = [
     {**TESTED, "evaluation__everyRounds": 0},
     {"evaluation": {"initial": True, "everyRounds": 0}},
     {"evaluation__initial": True, "analysis": ANALYSIS},
+    {**COMPARED, "analysis": ANALYSIS},
+    {**COMPARED, "silos": [], "pool": {"name": "p"}, "rounds__updates": 200, "privacy__minCohort": 100},
+    {**COMPARED, "privacy__differentialPrivacy": NOISE},
+    {**COMPARED, "continueFrom": "a"},
+    {**COMPARED, "rounds__total": 0},
+    {**COMPARED, "evaluation__everyRounds": 0},
+    {**COMPARED, "silos": [*silo_entries("abcd", "d"), *TEST_SILOS]},
+    {"results__compareWith": ["Initial"]},
     {"evaluation__initial": True, "privacy__differentialPrivacy": NOISE},
     {**TESTED, "model__localParameters": ["head.*"]},
     {"silos": [*silo_entries("abc", "d"), *TEST_SILOS], "privacy__secureAggregation": "Quorum"},

@@ -64,7 +64,11 @@ def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
     where = ("--kubeconfig", hub.node.kubeconfig, "--namespace", "east")
     lines = umbel("agent", "try", tmp_path / "job.yaml", "--train", *where).splitlines()
-    assert [line.partition("   ")[0] for line in lines[:-1]] == ["24 examples", "round 1/3", "round 2/3", "round 3/3"]
+    assert [line.partition("   ")[0] for line in lines[:-2]] == ["24 examples", "round 1/3", "round 2/3", "round 3/3"]
+    model = ("agent", "model", manifest["metadata"]["name"], "--alone", *where)
+    umbel(*model, "-o", tmp_path / "alone.safetensors")
+    assert "after round 3" in umbel("verify", tmp_path / "alone.safetensors")
+    umbel(*model, "--remove")
     assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
     assert "the whole training, alone" in umbel("agent", "audit", *where)
 
