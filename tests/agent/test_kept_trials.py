@@ -24,7 +24,7 @@ from umbel_operator import kube
 from umbel_operator.agent.trials.in_pod import MODEL_FOLDER, trial_pod
 from umbel_operator.agent.trials.models import RECORD, ModelClaims, ModelFolders
 from umbel_operator.agent.trials.trial import Trial
-from umbel_operator.kube import kubeconfig
+from umbel_operator.kube.kubeconfig import kubeconfig
 
 pytestmark = [pytest.mark.process, linux_only]
 
@@ -111,7 +111,7 @@ def test_alone_is_shown_only_beside_rounds_with_its_rows(silo: Silo, capsys: pyt
 
 @pytest.mark.api
 async def test_only_the_latest_complete_claim_stays(api: Api) -> None:
-    cluster = kube.Kube(kubeconfig.load(api.kubeconfig))
+    cluster = kube.Kube(kubeconfig(api.kubeconfig))
     claims = ModelClaims(cluster, "default", "hospital-a", "study")
     request = TrialRequest({}, "hospital-a", train=True, keeps=True, model_folder=MODEL_FOLDER)
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import runpy
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import pandas as pd
 import pytest
 from commands import umbel as command
 from safetensors.numpy import load_file
+from scipy.stats import ttest_rel
 from sklearn.metrics import roc_auc_score
 from sklearn.preprocessing import StandardScaler
 
@@ -19,53 +19,56 @@ from umbel.report.comparison import AT_HOME
 from .text import ROOT, blocks
 
 PAGE = ROOT / "docs/train/study.md"
-FEATURES = ["age", "bmi", "depth", "bleeding", "treated"]
-TRAINING = ["ky", "mn", "ms"]
-SITES = [*TRAINING, "ny"]
+FEATURES = ["bypass", "urgent", "sex", "age75"]
+SITES = "abcdefgh"
 
 
 def on_page(language: str) -> list[str]:
     return [block.text for block in blocks(language) if block.page == PAGE]
 
 
-def auc_of(model: Path, site: str) -> float:
-    scaler = StandardScaler().fit(pd.read_csv("pooled/train.csv")[FEATURES])
+def auc_of(model: Path, site: str, scaled_by: str) -> float:
+    scaler = StandardScaler().fit(pd.concat(pd.read_csv(f"{each}/train.csv")[FEATURES] for each in scaled_by))
     rows = pd.read_csv(f"{site}/test.csv")
     scores = np.nan_to_num(scaler.transform(rows[FEATURES])) @ load_file(model)["coef_"][0]
-    return float(roc_auc_score(rows["pockets"] == "deep", scores))
+    return float(roc_auc_score(rows["stay"] == "long", scores))
 
 
 @pytest.fixture(autouse=True)
 def study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    files = ("clinics.py", "study.py", "job.yaml", "simulation.yaml")
+    files = ("hospitals.py", "study.py", "simulation.yaml", "job.yaml")
     for name, text in zip(files, (*on_page("python")[:2], *on_page("yaml")[:2]), strict=True):
         Path(name).write_text(text)
-    runpy.run_path("clinics.py")
+    runpy.run_path("hospitals.py")
 
 
 def test_the_study() -> None:
-    typed, titles, *shown = on_page("console")[1].splitlines()
-    said = [line.split() for line in command(*typed.split()[2:], "--quiet").splitlines()]
-    start = said.index(titles.split()) + 1
-    assert AT_HOME.split() in said[:start]
-    models = [next(Path("comparison", name).glob("*/model.safetensors")) for name in ("gums", "gums-central")]
-    models += [next(Path("comparison/gums-local").glob(f"*/silos/{name}/state/model.safetensors")) for name in TRAINING]
-    for model, printed, line in zip(models, said[start : start + len(shown)], shown, strict=True):
-        right = [auc_of(model, site) for site in SITES]
-        for row in (printed, line.split()):
-            assert list(map(float, row[-len(SITES) - 1 :])) == pytest.approx([*right, np.mean(right)], abs=0.002)
-    reported = dict(re.findall(r"^  (\w\w) +\w+ +\d+ +([\d.]+)", on_page("console")[0], re.MULTILINE))
-    for site in SITES:  # a run has the model of its simulation
-        assert float(reported[site]) == pytest.approx(auc_of(models[0], site), abs=0.002)
+    _, simulate, _, *shown, export = on_page("console")[1].splitlines()
+    assert set(shown) <= set(command(*simulate.split()[2:], "--quiet").splitlines())
+    command(*export.split()[2:])
+    federated = [auc_of(Path("run/model.safetensors"), site, SITES) for site in SITES]
+    alone = [auc_of(Path(f"run/alone/{site}/alone.safetensors"), site, site) for site in SITES]
+    exported = pd.read_csv("paper/gains.csv", index_col="metric").loc["AUC", ["95 % from", "95 % to"]]
+    assert list(exported) == pytest.approx(ttest_rel(federated, alone).confidence_interval(), abs=5e-4)
+
+
+def test_each_hospitals_model_at_the_others() -> None:
+    Path("job.yaml").write_text(Path("job.yaml").read_text().replace("compareWith: [Alone]", ""))
+    lines = command("compare", "job.yaml", "--baselines", "local", "--out", "comparison", "--quiet").splitlines()
+    assert AT_HOME in lines
+    row = next(line.split() for line in lines if line.split()[:3] == ["stay-local", "h", "auc"])
+    (model,) = Path("comparison/stay-local").glob("*/silos/h/state/model.safetensors")
+    right = [auc_of(model, site, SITES) for site in SITES]
+    assert list(map(float, row[3:])) == pytest.approx([*right, np.mean(right)], abs=0.002)
 
 
 def test_a_clinic_with_its_own_names_and_units_gives_the_same_model() -> None:
     command("simulate", "job.yaml", "--out", "alike", "--quiet")
-    for file in Path("mn").iterdir():
+    for file in Path("b").iterdir():
         rows = pd.read_csv(file)
-        rows.assign(age=12 * rows["age"]).rename(columns={"age": "months"}).to_csv(file, index=False)
-    Path("mn.yaml").write_text(f"localNames: {{age: months}}\nlocalValues: {{age: {{factor: {1 / 12}}}}}")
-    command("simulate", "job.yaml", "--out", "mapped", "--table", "mn=mn.yaml", "--quiet")
+        rows.assign(age75=100 * rows["age75"]).rename(columns={"age75": "old"}).to_csv(file, index=False)
+    Path("b.yaml").write_text("localNames: {age75: old}\nlocalValues: {age75: {factor: 0.01}}")
+    command("simulate", "job.yaml", "--out", "mapped", "--table", "b=b.yaml", "--quiet")
     alike, mapped = (load_file(f"{run}/model.safetensors")["coef_"] for run in ("alike", "mapped"))
     assert mapped == pytest.approx(alike)
