@@ -137,6 +137,8 @@ nav:
       - reference/client-reference.md
       - reference/inferred.md
       - reference/runs.md
+      - reference/preparation.md
+      - reference/results.md
       - reference/simulation.md
       - reference/server.md
       - reference/objects.md
