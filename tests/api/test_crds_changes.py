@@ -163,6 +163,13 @@ class TestWhatMayChange:
         new["spec"]["app"][field] = SCRIPT[field][1]
         assert after(jobs, old, new) == [f"spec.app.{field}: {CANNOT_CHANGE}"]
 
+    def test_the_rounds_of_a_job_with_trials_are_fixed(self, jobs: ResourceWriter) -> None:
+        old = dict(jobs.create(job("tried", results__compareWith=["Alone"]), dry_run=False).body)
+        new = copy.deepcopy(old)
+        new["spec"]["rounds"]["total"] += 1
+        (refusal,) = after(jobs, old, new)
+        assert "as no trial would fit" in refusal
+
     def test_an_unchanged_job_is_accepted(self, jobs: ResourceWriter, full: dict[str, Any]) -> None:
         assert jobs.replace(full).accepted
 
