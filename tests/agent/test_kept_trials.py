@@ -111,7 +111,7 @@ def test_alone_is_shown_only_beside_rounds_with_its_rows(silo: Silo, capsys: pyt
 
 @pytest.mark.api
 async def test_only_the_latest_complete_claim_stays(api: Api) -> None:
-    cluster = kube.Kube(kubeconfig(api.kubeconfig))
+    cluster = kube.Kube(lambda: kubeconfig(api.kubeconfig))
     claims = ModelClaims(cluster, "default", "hospital-a", "study")
     request = TrialRequest({}, "hospital-a", train=True, keeps=True, model_folder=MODEL_FOLDER)
     try:
