@@ -14,7 +14,15 @@ from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS
 from api.crds import job, refusals
 from unit.operator.hub.world import World
 
-from umbel.manifest.checks import compatibility, consistency, initial_evaluation, preparation, privacy_conflicts, roles
+from umbel.manifest.checks import (
+    baselines,
+    compatibility,
+    consistency,
+    initial_evaluation,
+    preparation,
+    privacy_conflicts,
+    roles,
+)
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import Part
 
@@ -69,7 +77,7 @@ def test_every_row_of_the_tables_has_a_manifest_that_it_refuses() -> None:
     rows = [[it.refusal(name) for name in it.strategies] for it in compatibility.CONFLICTS]
     rows += [
         [it.refusal()]
-        for table in (privacy_conflicts, preparation, roles, initial_evaluation)
+        for table in (privacy_conflicts, preparation, roles, initial_evaluation, baselines)
         for it in table.EXCLUSIONS
     ]
     assert not [str(faults[0]) for faults in rows if lines.isdisjoint(map(str, faults))], REMEDY
