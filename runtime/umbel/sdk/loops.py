@@ -18,7 +18,7 @@ from types import CodeType, FrameType
 
 SDK = os.path.dirname(__file__)
 PACKAGE = os.path.dirname(SDK) + os.sep
-COUNTING = {os.path.join(SDK, name) for name in ("steps.py", "batches.py", "context.py")}
+COUNTING = {os.path.join(SDK, name) for name in ("step_counter.py", "batches.py", "context.py")}
 LIMITING = {"islice", "takewhile", "zip", "next", "cycle"}
 COUNTED = {"steps", "epochs", "range", "trange"}
 TRANSPARENT = {"enumerate", "iter", "tqdm", "track"}
