@@ -60,6 +60,13 @@ def test_the_latest_model_is_kept_with_its_private_parameters_until_it_is_remove
     assert "106" in silo.ask("metrics", "study")
 
 
+def test_data_without_a_digest_are_refused_before_the_training(silo: Silo, capsys: pytest.CaptureFixture[str]) -> None:
+    (silo.data / "rows.csv").unlink()
+    job = silo.write(app={"client": "line_client:app", "image": IMAGE})
+    assert run(["agent", "try", str(job), "--train", "--share", "--yes", *silo.options()]) == 1
+    assert "umbel: --share: the dataset has no files" in capsys.readouterr().out
+
+
 def test_a_link_in_place_of_the_model_is_not_kept(tmp_path: Path) -> None:
     (tmp_path / RECORD).touch()
     (tmp_path / MODEL).symlink_to(RECORD)

@@ -37,6 +37,7 @@ class TrialRequest:
     secret_env: Sequence[str] = ()
     keeps: bool = False
     model_folder: str = ""
+    needs_digest: bool = False  # it is to be shared
 
     def encode(self) -> dict[str, str]:
         """Returns the variable. Its value has none of the characters that Kubernetes or a shell would interpret."""

@@ -102,7 +102,7 @@ def draw_gains(gains: Sequence[Gain]) -> tuple[int, list[str]]:
 
 
 def _draw_metric(gains: Sequence[Gain], top: int) -> Iterator[str]:
-    ends = [0.0, *(gain[end] for gain in gains for end in ("low", "high"))]
+    ends: list[float] = [0.0, *(gain[end] for gain in gains for end in ("low", "high"))]
     ticks = nice_ticks(min(ends), max(ends)) if any(ends) else [-1.0, 0.0, 1.0]
     least, most = min(*ticks, *ends), max(*ticks, *ends)
     bottom = top + ROW * (len(gains) + 1)

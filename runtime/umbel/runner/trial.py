@@ -24,7 +24,7 @@ from umbel.common import exit_codes, job_code, table_variable, trial_messages
 from umbel.common.processes import lifeline
 from umbel.common.script_command import ScriptCommand
 from umbel.common.trial_messages import TrialFacts, TrialRequest
-from umbel.errors import UmbelError
+from umbel.errors import CliError, UmbelError
 from umbel.job import Model
 from umbel.manifest.read import parse
 from umbel.provenance.data_digest import DataDigest, digest_dataset, start_digest
@@ -86,6 +86,8 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
         app = loader.load(spec.app.reference, request.paths)
         if not isinstance(app, ScriptClient):
             gpus.check(state)
+        if at_start is not None and request.needs_digest and (why := at_start.result().none_because):
+            raise CliError(f"--share: {why}, so no data digest could show that a job has these rows; omit the option")
         training = train_alone(app, plan, state) if request.train else _try_first_round(app, plan, state)
     if at_start is not None:
         say(trial_messages.FACTS + _keep(request, training, at_start.result()).text)

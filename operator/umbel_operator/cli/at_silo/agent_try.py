@@ -82,7 +82,11 @@ def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bo
         _tell("the job has several ranks here; the trial has one, with the resources of one")
     output = TrialOutput()
     request = TrialRequest(
-        job.model_dump(mode="json", by_alias=True, exclude_unset=True), site.silo, train, keeps=train
+        job.model_dump(mode="json", by_alias=True, exclude_unset=True),
+        site.silo,
+        train,
+        keeps=train,
+        needs_digest=share,
     )
     trial = Trial(_with_one_task(client), site, request, output.show, _tell)
     try:
