@@ -197,9 +197,9 @@ class JobTerms:
         masks = job.spec.privacy.secure_aggregation or ""
         # In these jobs a silo's config can select rows or change what runs, so it has to be approved too.
         fixes_config = spec.app.program or spec.app.script or spec.prepare or spec.privacy.differential_privacy
-        fixes_config = fixes_config or spec.results.compare_with  # a trial must have had the same
+        compares = spec.results.compare_with  # a trial must have had the same config
         training_silos = [silo for silo in spec.silos if silo.role != "Evaluate"]
-        listed_silos = [silo for silo in training_silos if masks or (fixes_config and silo.config)]
+        listed_silos = [silo for silo in training_silos if masks or ((fixes_config or compares) and silo.config)]
         silo_configs = spec.settings().own
         return cls(
             image=spec.app.image or "",
