@@ -41,7 +41,7 @@ from torch.utils.data import DataLoader
 import umbel
 from umbel.client.initial import make
 
-HERE = Path(__file__).parent
+HELPERS = Path(__file__).with_name("helpers")
 EXAMPLES, BATCH = 6400, 32
 ROWS = [{"x": torch.randn(784), "labels": row % 10} for row in range(EXAMPLES)]
 LOADER = DataLoader(ROWS, BATCH, shuffle=True)
@@ -152,7 +152,7 @@ def last_round(frozen: bool, rounds: int) -> Any:
     }
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "adapters"}, "spec": spec}
     Path("job.yaml").write_text(json.dumps(job))
-    Path("language_model.py").write_text((HERE / "language_model.py").read_text())
+    Path("language_model.py").write_text((HELPERS / "language_model.py").read_text())
     with tempfile.TemporaryDirectory(dir=".") as run:
         os.environ["UMBEL_FORK"] = "0"  # the memory is that of a deployed silo, whose processes are no forks
         output_of("-m", "umbel", "run", "job.yaml", "--out", f"{run}/run")
@@ -167,7 +167,7 @@ def output_of(*arguments: str) -> str:
 
 
 def memory() -> None:
-    plain, base = map(float, output_of(str(HERE / "language_model.py")).split()[-2:])
+    plain, base = map(float, output_of(str(HELPERS / "language_model.py")).split()[-2:])
     silo = last_round(frozen=True, rounds=2)["evaluate"]
     print(f"\n| peak with a frozen base model of {base:.0f} MB | MB |\n|---|---|\n| plain script | {plain:.0f} |")
     print(f"| silo, the process that trains | {silo['training']:.0f} |")

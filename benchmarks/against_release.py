@@ -25,7 +25,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import psutil
-from processes import Server, Work
+from helpers.processes import Server, Work
 
 import umbel
 

@@ -16,9 +16,9 @@ import tempfile
 import time
 from pathlib import Path
 
-import parties
 import psutil
-from processes import HERE, NAME, ONE_THREAD, Server, Work
+from helpers import parties
+from helpers.processes import HELPERS, NAME, ONE_THREAD, Server, Work
 
 from umbel.wire import address
 from umbel_operator.agent.backends.container import runner
@@ -35,7 +35,7 @@ def start_container(server: Server, silo: str, program: str, image: str) -> subp
         ONE_THREAD,
         mounts=(
             Mount(str(folder / "tls"), "/tls"),
-            Mount(str(HERE.absolute()), "/code"),
+            Mount(str(HELPERS.absolute()), "/code"),
             *(Mount(str(folder / name), f"/{name}", read_only=False) for name in ("state", "tmp")),
         ),
         route=Route(*address.split(server.url().partition("://")[2]), NAME),

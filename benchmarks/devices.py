@@ -33,7 +33,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import numpy as np
 import xxhash
-from processes import HERE, NAME, start
+from helpers.processes import HELPERS, NAME, ROOT, start
 
 from umbel.wire import frames, pki, tls
 
@@ -78,7 +78,7 @@ class Pool:
             *("server", "--job", str(home / "job.yaml"), "--state", str(home / "state"), "--uid", "bench"),
             *("--listen", self._listen, "--admin", "127.0.0.1:0", "--http", "127.0.0.1:0", "--tls", str(home / "tls")),
             *("--operator", pki.operator_id("umbel.local"), "--endpoints", str(home / "endpoints")),
-            *("--path", str(HERE)),
+            *("--path", str(HELPERS)),
         ]
         self.process = start(arguments, home / "server.log")
         while not (home / "endpoints").exists():
@@ -226,7 +226,7 @@ def main() -> None:
     options.waiting = options.waiting or options.devices
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    built = subprocess.run([HERE.parent / "hack/tools/build", "devices"], check=True, stdout=subprocess.PIPE, text=True)
+    built = subprocess.run([ROOT / "hack/tools/build", "devices"], check=True, stdout=subprocess.PIPE, text=True)
     options.program = Path(built.stdout.strip()) / "devices"
     with tempfile.TemporaryDirectory() as home:
         asyncio.run(measure(options, Path(home)))

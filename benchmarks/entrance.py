@@ -29,8 +29,8 @@ from typing import Any
 
 from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import ec
+from helpers.processes import NAME, Server, Work
 from lines import ROUNDS, Line, ended, run
-from processes import NAME, Server, Work
 from prometheus_client import CollectorRegistry
 
 from umbel.server.hardening import allow_connections

@@ -13,9 +13,9 @@ from __future__ import annotations
 import argparse
 import asyncio
 
-from drifting import app_section
+from helpers.drifting import app_section
+from helpers.processes import Work
 from lines import Line, run
-from processes import Work
 
 
 def measure_round(options: argparse.Namespace, compression: str) -> tuple[float, float]:

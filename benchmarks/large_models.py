@@ -33,10 +33,10 @@ from typing import Any
 
 import numpy as np
 import xxhash
-from drifting import app_section
+from helpers.drifting import app_section
+from helpers.parties import SERVER, PeakMemory, Samples, memory_limit, run
+from helpers.processes import HELPERS, ONE_THREAD, ROOT, Work, write_job
 from ml_dtypes import bfloat16
-from parties import SERVER, PeakMemory, Samples, memory_limit, run
-from processes import HERE, ONE_THREAD, Work, write_job
 from safetensors import safe_open
 from safetensors.numpy import save_file
 
@@ -96,7 +96,7 @@ def runtime_of(commit: str | None) -> Iterator[Path | None]:
     """Yields a folder with the package `umbel` of that commit, or None without one."""
     with tempfile.TemporaryDirectory(prefix="umbel-release-") as folder:
         if commit:
-            archive = subprocess.check_output(["git", "archive", commit, "runtime"], cwd=HERE.parent)
+            archive = subprocess.check_output(["git", "archive", commit, "runtime"], cwd=ROOT)
             subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
         yield Path(folder, "runtime") if commit else None
 
@@ -152,7 +152,7 @@ def limited(options: argparse.Namespace) -> None:
 
 
 def pretrained(options: argparse.Namespace) -> None:
-    import flan
+    from helpers import flan
     from huggingface_hub import snapshot_download
     from transformers import AutoModelForSeq2SeqLM
 
@@ -194,7 +194,7 @@ def plain_ranks(home: Path, args: list[str]) -> int:
     ranks = {}
     for rank in "01":
         own = os.environ | variables | {"RANK": rank, "LOCAL_RANK": rank}
-        command = [sys.executable, str(HERE / "trainer_script.py"), *args]
+        command = [sys.executable, str(HELPERS / "trainer_script.py"), *args]
         ranks[subprocess.Popen(command, cwd=home, env=own, stdout=subprocess.DEVNULL)] = PeakMemory()
     while any(process.poll() is None for process in ranks):
         for process, memory in ranks.items():
@@ -215,7 +215,7 @@ def trainer(options: argparse.Namespace) -> None:
     work = Work(0, 3, compression="Int4", strategy="{name: DiLoCo}", ranks=2, spec=spec)
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
         job = resolve(load(write_job(Path(folder), silos, work)))
-        size = model_size(job, HERE)
+        size = model_size(job, HELPERS)
         assert size is not None
         estimate = job_needs(job, size.layout, work.ranks).silo.memory.peak
         plain = plain_ranks(Path(folder), args)

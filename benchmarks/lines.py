@@ -23,9 +23,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from processes import HERE, Server, Work
+from helpers.processes import ROOT, Server, Work
 
-sys.path.append(str(HERE.parent / "tests"))
+sys.path.append(str(ROOT / "tests"))
 SIZES = (1, 10, 100)
 LONGEST = 100.0  # cases whose round would take more seconds than this are skipped
 FAST = 20.0  # Mbit/s; a line at least this fast needs the whole machine

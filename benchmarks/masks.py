@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
-from processes import HERE, Server, Work
+from helpers.processes import HELPERS, Server, Work
 
 from umbel.aggregation.query import Query
 from umbel.job import parse, resolve
@@ -109,7 +109,7 @@ def silo(count: int, megabytes: int) -> None:
     deque(masks.mask_blocks(words.blocks(), secure.silos["s001"].take_masks()), maxlen=0)
     ours = time.process_time() - began + secure.seconds["s001"]
     environment = {**os.environ, "PYTHONPATH": f"{sys.prefix}/flower", "FLWR_TELEMETRY_ENABLED": "0"}
-    command = [sys.executable, str(HERE / "flower_masks.py"), str(count), str(megabytes)]
+    command = [sys.executable, str(HELPERS / "flower_masks.py"), str(count), str(megabytes)]
     theirs = float(subprocess.run(command, env=environment, capture_output=True, check=True).stdout)
     print(f"{count} × {megabytes} MB, a silo's CPU s: {ours:.3f}; Flower {theirs:.3f} ({theirs / ours:.1f} × as much)")
 

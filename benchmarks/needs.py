@@ -17,9 +17,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from drifting import app_section
-from parties import adamw_alone, adamw_script, run
-from processes import Work
+from helpers.drifting import app_section
+from helpers.parties import adamw_alone, adamw_script, run
+from helpers.processes import Work
 
 from umbel.job import load, resolve
 from umbel.server.storage.tensors import read_model

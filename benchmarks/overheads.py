@@ -24,7 +24,7 @@ from pathlib import Path
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
 import distributed
-from busy import app
+from helpers.busy import app
 
 from umbel import Context
 from umbel.client.loader import load as load_client
@@ -34,7 +34,7 @@ from umbel.simulation.executors.machines import Machines
 from umbel.simulation.settings import prepare
 from umbel.simulation.simulator import Simulator
 
-HERE = Path(__file__).parent
+HELPERS = Path(__file__).with_name("helpers")
 SHORT, LONG = (50, 12), (200, 25)  # sizes and steps of about 0.1 and 5 ms
 COHORT = 200
 
@@ -48,7 +48,7 @@ def simulator(work: tuple[int, int], folder: str, machines: Machines) -> Simulat
     config = {"size": work[0], "steps": work[1]}
     job = Job("busy:app", rounds=rounds, config=config, evaluation={"everyRounds": 0}).manifest
     plan = prepare(job, {}, {"population": 100_000, "cohort": COHORT, "dataset": "part-{client}"})
-    made = create_simulator(load_client("busy:app", [str(HERE)]), plan, Path(folder), print, machines)
+    made = create_simulator(load_client("busy:app", [str(HELPERS)]), plan, Path(folder), print, machines)
     assert isinstance(made, Simulator)
     return made
 
@@ -85,7 +85,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=10)
     given = parser.parse_args()
-    source = str(HERE)
+    source = str(HELPERS)
     local = {"n_workers": 2, "threads_per_worker": 1, "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
     with (
         tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder,

@@ -23,7 +23,7 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from processes import Server, Work
+from helpers.processes import Server, Work
 
 
 @dataclass(frozen=True)

@@ -16,8 +16,8 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from parties import adamw_alone, adamw_script, run
-from processes import Work
+from helpers.parties import adamw_alone, adamw_script, run
+from helpers.processes import Work
 
 import umbel
 

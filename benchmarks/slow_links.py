@@ -13,8 +13,8 @@ import argparse
 import asyncio
 from typing import Any
 
+from helpers.processes import Work
 from lines import Line, run
-from processes import Work
 
 SILOS = 2
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from processes import Server, Work
+from helpers.processes import Server, Work
 from work import CLIENTS, ROUNDS, Model, initial_model, train
 
 import umbel

@@ -1,6 +1,6 @@
 """The script of needs.py and scripts.py. Its training costs almost nothing, as on a GPU, so Umbel's own work remains.
 
-python benchmarks/adamw.py MEGABYTES   # prints its own memory in KiB
+python benchmarks/helpers/adamw.py MEGABYTES   # prints its own memory in KiB
 """
 
 import os

@@ -18,7 +18,8 @@ from umbel.job import load, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.wire import pki
 
-HERE = Path(__file__).parent
+HELPERS = Path(__file__).parent  # a job's processes import their workload from here
+ROOT = HELPERS.parents[1]
 NAME = pki.server_name("bench", "default")
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "MALLOC_ARENA_MAX": "2"}
 JOB = """
@@ -84,7 +85,7 @@ class Server:
         self._arguments = [
             *("server", "--job", str(home / "job.yaml"), "--state", str(home / "state"), "--uid", "bench"),
             *("--listen", f"{scheme}://127.0.0.1:0", "--admin", "127.0.0.1:0", "--http", "127.0.0.1:0"),
-            *("--tls", str(home / "tls"), "--endpoints", str(home / "endpoints"), "--path", str(HERE)),
+            *("--tls", str(home / "tls"), "--endpoints", str(home / "endpoints"), "--path", str(HELPERS)),
         ]
         self.process = start(self._arguments, home / "server.log", runtime)
 
@@ -114,7 +115,7 @@ class Server:
         home = self.enroll(silo)
         arguments = [
             *("client", "--server", url, "--server-name", NAME, "--tls", str(home / "tls"), "--silo", silo),
-            *("--client", self._client, "--state", str(home / "state"), "--path", str(HERE), *self._privacy),
+            *("--client", self._client, "--state", str(home / "state"), "--path", str(HELPERS), *self._privacy),
             *self._ranks,
         ]
         return start(arguments, home / "client.log", self._runtime, UMBEL_BENCHMARK_SILO=silo)
@@ -125,7 +126,7 @@ class Server:
 
 
 def start(arguments: Sequence[str], log: Path, runtime: Path | None = None, **more: str) -> subprocess.Popen[bytes]:
-    path = os.pathsep.join(str(it) for it in (runtime, HERE, os.environ.get("PYTHONPATH")) if it)
+    path = os.pathsep.join(str(it) for it in (runtime, HELPERS, os.environ.get("PYTHONPATH")) if it)
     environment = {**os.environ, "PYTHONPATH": path, **ONE_THREAD, **more}
     command = [sys.executable, "-m", "umbel", *arguments]
     with log.open("wb") as errors:

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 import psutil
-from processes import HERE, ONE_THREAD, Server, Work
 
+from helpers.processes import HELPERS, ONE_THREAD, Server, Work
 from umbel.sizing.machine import own_memory
 
 SAMPLE_SECONDS = 0.02
@@ -49,7 +49,7 @@ def adamw_script(megabytes: int) -> dict[str, Any]:
 @cache
 def adamw_alone(megabytes: int) -> int:
     """Returns the memory of adamw.py outside a job."""
-    command = [sys.executable, str(HERE / "adamw.py"), str(megabytes)]
+    command = [sys.executable, str(HELPERS / "adamw.py"), str(megabytes)]
     return 1024 * int(subprocess.check_output(command, env=os.environ | ONE_THREAD))
 
 
