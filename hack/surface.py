@@ -54,6 +54,8 @@ PATHS = {
     # These are only looked for, since importing them would import their frameworks.
     **{f"client.adapters.{name}": "" for name in ("jax", "keras", "sklearn", "torch", "torch_many")},
 }
+# Earlier releases had these without an underscore, but their manuals left them out.
+NEVER_OFFERED = {"umbel.Context.turn_to"}
 
 
 def main(arguments: list[str]) -> int:
@@ -103,7 +105,7 @@ def members(path: str, value: Any) -> Iterator[str]:
         yield from (f"{path}({name})" for name in parameters if name != "self" and not name.startswith("_"))
     if inspect.isclass(value):
         for name in {*dir(value), *inspect.get_annotations(value)} - set(dir(object)):
-            if not name.startswith("_"):
+            if not name.startswith("_") and f"{path}.{name}" not in NEVER_OFFERED:
                 yield f"{path}.{name}"
                 yield from members(f"{path}.{name}", getattr(value, name, None))
 

@@ -12,7 +12,9 @@ import pytest
 
 HERE = Path(__file__).parent
 # The oldest first.
-RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad", "d298d924")]
+RELEASES = [
+    HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad", "d298d924", "53a4aca3")
+]
 
 
 def files(pattern: str) -> pytest.MarkDecorator:
