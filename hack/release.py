@@ -12,9 +12,11 @@ import tarfile
 import tempfile
 import tomllib
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import click
+import release_metadata
 import sbom
 import yaml
 
@@ -35,8 +37,15 @@ CONTROL, ANALYSIS = "registry.local/umbel-control", "registry.local/umbel-analys
 @click.option("--build-option", "options", multiple=True, help="An option of the builder's build command.")
 @click.option("--plain-http", is_flag=True, help="Push charts and images without TLS.")
 @click.option("--out", type=click.Path(path_type=Path), default="dist", help="Folder for wheels, charts, SBOMs.")
+@click.option("--source-url", default="", metavar="URL", help="The repository's page, to which wheels and images link.")
 def release(
-    registry: str, base: str, program: str | None, options: tuple[str, ...], plain_http: bool, out: Path
+    registry: str,
+    base: str,
+    program: str | None,
+    options: tuple[str, ...],
+    plain_http: bool,
+    out: Path,
+    source_url: str,
 ) -> None:
     """Builds all images before it pushes any. The charts come last, since they name the images."""
     registry = registry.rstrip("/")
@@ -45,15 +54,20 @@ def release(
     check_versions()
     builder = Builder.find(program, options, registry_of(registry) if plain_http else "")
     helm = shutil.which("helm") or f"{run('install Helm', ROOT / 'hack/tools/build', 'helm')}/helm"
-    for project in (ROOT, ROOT / "operator"):
-        run("run make clean", sys.executable, "-m", "uv", "build", "--wheel", f"--out-dir={out}", project)
+    with tempfile.TemporaryDirectory() as scratch:
+        for project in release_metadata.copy_projects(Path(scratch), source_url):
+            run("run make clean", sys.executable, "-m", "uv", "build", "--wheel", f"--out-dir={out}", project)
+
+    def with_labels(name: str) -> Builder:
+        return replace(builder, options=[*release_metadata.list_label_options(name, VERSION, source_url), *options])
+
     images = {name: f"{registry}/umbel-{name}:{VERSION}" for name in ("client", "control")}
     for name, image in images.items():
-        builder.build(image, ROOT / f"{name}_image/Containerfile", ROOT, {"BASE": base})
+        with_labels(name).build(image, ROOT / f"{name}_image/Containerfile", ROOT, {"BASE": base})
         if fault := architecture.unasked(builder, image):
             raise CliError(f"{fault}, in OPTIONS")
     analysis, folder = f"{registry}/umbel-analysis:{VERSION}", ROOT / "analysis_image"
-    builder.build(analysis, folder / "Containerfile", folder, {"BASE": images["client"]})
+    with_labels("analysis").build(analysis, folder / "Containerfile", folder, {"BASE": images["client"]})
     digests = push(builder, [*images.values(), analysis], out)
     published = {CONTROL: f"{registry}/umbel-control", ANALYSIS: f"{registry}/umbel-analysis@{digests[analysis]}"}
     packages = [package(helm, chart, published, out) for chart in CHARTS]

@@ -1,4 +1,4 @@
-# Publishes wheels, images and charts for a tag like v0.6.0. This workflow has never run: actionlint has checked it.
+# Publishes wheels, images and charts for a tag like v0.7.0. This workflow has never run: actionlint has checked it.
 #
 # The repository's settings need an environment named "release" with
 #   the variable REGISTRY, where images and charts go, like registry.example.org/fl
@@ -45,7 +45,7 @@ jobs:
         run: |
           printf %s "$REGISTRY_PASSWORD" | docker login --username "$REGISTRY_USER" --password-stdin "${REGISTRY%%/*}"
           printf %s "$REGISTRY_PASSWORD" | helm registry login --username "$REGISTRY_USER" --password-stdin "${REGISTRY%%/*}"
-      - run: make release REGISTRY="$REGISTRY"
+      - run: make release REGISTRY="$REGISTRY" OPTIONS="--source-url $GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       # Untested: no image has been signed yet. The signatures and the images' names go into Sigstore's public log.
       - uses: sigstore/cosign-installer@v3
       - name: Sign the images, and attest their bills of materials

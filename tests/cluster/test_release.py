@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
@@ -18,6 +19,8 @@ from .federation import ROOT, UMBEL
 from .registry import PASSWORD, USER, Registry, running
 
 pytestmark = pytest.mark.cluster
+
+SOURCE_URL = "https://forge.example.org/umbel"
 
 # It stands for a download, which succeeds only while the image is built.
 PRETRAINED = """
@@ -54,7 +57,7 @@ def released(folder: Path, options: list[str]) -> Iterator[Registry]:
     with running(folder) as registry:
         for login in (("buildah", "login"), ("helm", "registry", "login")):
             registry.run(*login, f"--username={USER}", f"--password={PASSWORD}", registry.host)
-        more = shlex.join([*options, f"--base={base.REFERENCE}", f"--out={folder}/dist"])
+        more = shlex.join([*options, f"--base={base.REFERENCE}", f"--out={folder}/dist", f"--source-url={SOURCE_URL}"])
         try:
             registry.run(
                 "make", "-C", ROOT, "-o", ".venv/.run", "release", f"REGISTRY={registry.host}/fl", f"OPTIONS={more}"
@@ -63,6 +66,22 @@ def released(folder: Path, options: list[str]) -> Iterator[Registry]:
         finally:
             names = registry.run("buildah", "images", "--format={{.Name}}:{{.Tag}}").split()
             registry.attempt("buildah", "rmi", *(name for name in names if name.startswith(f"{registry.host}/")))
+
+
+def test_wheels_and_images_have_what_an_index_shows(released: Registry, folder: Path) -> None:
+    for package in ("umbel", "umbel_operator"):
+        with zipfile.ZipFile(folder / f"dist/{package}-{images.VERSION}-py3-none-any.whl") as wheel:
+            information = zipfile.Path(wheel, f"{package}-{images.VERSION}.dist-info/")
+            assert (information / "licenses/LICENSE").read_text("utf-8") == (ROOT / "LICENSE").read_text("utf-8")
+            lines = (information / "METADATA").read_text("utf-8").splitlines()
+        assert {f"Project-URL: Source, {SOURCE_URL}", "Description-Content-Type: text/markdown"} <= set(lines)
+    for name in ("umbel-client", "umbel-control", "umbel-analysis"):
+        image = json.loads(
+            released.run("buildah", "inspect", "--type=image", f"{released.host}/fl/{name}:{images.VERSION}")
+        )
+        labels = image["OCIv1"]["config"]["Labels"]
+        shown = [labels[f"org.opencontainers.image.{key}"] for key in ("title", "version", "source")]
+        assert shown == [name, images.VERSION, SOURCE_URL]
 
 
 def new_job(registry: Registry, folder: Path, cache: str) -> Path:
