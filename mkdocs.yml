@@ -126,37 +126,40 @@ nav:
       - privacy/differential-privacy.md
       - privacy/dp-sgd.md
   - Reference:
-      - reference/job.md
-      - reference/site.md
-      - reference/cli.md
-      - reference/python.md
-      - reference/conditions.md
-      - reference/algorithms.md
-      - reference/algorithm-interface.md
-      - reference/scripts.md
-      - reference/client-reference.md
-      - reference/inferred.md
-      - reference/runs.md
-      - reference/preparation.md
-      - reference/results.md
-      - reference/simulation.md
-      - reference/server.md
-      - reference/objects.md
-      - hub/failures.md
-      - hub/platforms.md
-      - reference/direct.md
-      - reference/slurm.md
-      - reference/prometheus.md
-      - reference/threats.md
-      - reference/analysis.md
-      - reference/exact-results.md
-      - Hub chart: hub-chart.md
-      - Silo chart: silo-chart.md
-      - reference/sizing.md
-      - reference/performance.md
-      - reference/outcomes.md
-      - reference/published-results.md
-      - reference/support.md
+      - Settings:
+          - reference/job.md
+          - reference/site.md
+          - reference/simulation.md
+          - Hub chart: hub-chart.md
+          - Silo chart: silo-chart.md
+      - Commands and code:
+          - reference/cli.md
+          - reference/python.md
+          - reference/scripts.md
+          - reference/client-reference.md
+          - reference/inferred.md
+          - reference/runs.md
+          - reference/algorithms.md
+          - reference/algorithm-interface.md
+      - Operations:
+          - reference/conditions.md
+          - reference/server.md
+          - reference/objects.md
+          - hub/failures.md
+          - hub/platforms.md
+          - reference/direct.md
+          - reference/slurm.md
+          - reference/prometheus.md
+      - Analyses:
+          - reference/analysis.md
+          - reference/exact-results.md
+      - Planning:
+          - reference/sizing.md
+          - reference/threats.md
+          - reference/performance.md
+          - reference/outcomes.md
+          - reference/published-results.md
+          - reference/support.md
       - reference/glossary.md
       - Clients in other languages:
           - reference/protocol.md

@@ -1,4 +1,7 @@
-"""Umbel's control plane: the operator of a hub, the agents of its silos, and their commands."""
+"""Umbel's control plane: the operator of a hub, the agents of its silos, and their commands.
+
+Begin at `hub` or `agent`.
+"""
 
 from umbel.moved import MOVED
 

@@ -1,1 +1,4 @@
-"""The agent of a silo, which runs the clients that the hub asks for. The agent calls the hub, and never the reverse."""
+"""The agent of a silo, which runs the clients that the hub asks for. The agent calls the hub, and never the reverse.
+
+Begin at `agent`.
+"""

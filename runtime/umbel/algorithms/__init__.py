@@ -1,4 +1,4 @@
-"""Creates a strategy by its name: a built-in one, or a user's class named as ``module:Class``."""
+"""Creates a strategy by its name: a built-in one, or a user's class named as ``module:Class``. Begin at `fedavg`."""
 
 from __future__ import annotations
 

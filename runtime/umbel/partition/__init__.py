@@ -4,6 +4,8 @@ Each client computes the whole partition and takes its own part. This works beca
 rows in every process and on every machine. The module imports nothing but NumPy.
 """
 
+# The docstring above is a part of the manual. To change this package, begin at `partitioners`.
+
 from __future__ import annotations
 
 from umbel.partition.inputs import PartitionError

@@ -1,1 +1,1 @@
-"""The reports of runs and comparisons: their pages, charts and figures."""
+"""The reports of runs and comparisons: their pages, charts and figures. Begin at `page`."""

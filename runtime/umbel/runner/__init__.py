@@ -1,1 +1,4 @@
-"""The parts of `umbel run`: the run's directory, certificates and processes, and what the terminal shows."""
+"""The parts of `umbel run`: the run's directory, certificates and processes, and what the terminal shows.
+
+Begin at `local`.
+"""

@@ -4,6 +4,8 @@ In a job, the script runs once in each silo, and keeps running. At the end of a 
 gets the global ones in place. Its optimizer, its schedulers and its variables simply live on.
 """
 
+# The docstring above is a part of the manual. To change this package, begin at `run`.
+
 from __future__ import annotations
 
 import json

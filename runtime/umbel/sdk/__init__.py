@@ -1,1 +1,1 @@
-"""What a user's code imports: the client's interface and its context."""
+"""What a user's code imports: the client's interface and its context. Begin at `api`."""

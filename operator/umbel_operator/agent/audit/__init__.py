@@ -1,4 +1,7 @@
-"""The silo's audit record: entries that are chained by hashes, and outlive jobs, pods and the agent."""
+"""The silo's audit record: entries that are chained by hashes, and outlive jobs, pods and the agent.
+
+Begin at `entries`.
+"""
 
 from umbel_operator.agent.audit.log import Audit
 

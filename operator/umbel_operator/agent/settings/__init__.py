@@ -1,1 +1,1 @@
-"""The site file, in which a silo's administrator says what may run, and on which data."""
+"""The site file, in which a silo's administrator says what may run, and on which data. Begin at `site`."""

@@ -1,1 +1,1 @@
-"""Checks an agent, keeps it running, and removes it."""
+"""Checks an agent, keeps it running, and removes it. Begin at `check`."""

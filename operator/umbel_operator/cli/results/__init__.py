@@ -1,1 +1,1 @@
-"""``umbel model``: what jobs have left on their volumes at the hub."""
+"""``umbel model``: what jobs have left on their volumes at the hub. Begin at `model`."""

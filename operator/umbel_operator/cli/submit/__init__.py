@@ -1,1 +1,4 @@
-"""The work behind `umbel.submit` and `umbel.attach`. It uses the code of `umbel status` and `umbel model`."""
+"""The work behind `umbel.submit` and `umbel.attach`. It uses the code of `umbel status` and `umbel model`.
+
+Begin at `jobs`.
+"""

@@ -1,1 +1,1 @@
-"""Builds the objects of one FederatedJob from its manifest. Pure."""
+"""Builds the objects of one FederatedJob from its manifest. Pure. Begin at `server`."""

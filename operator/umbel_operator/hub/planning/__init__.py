@@ -1,1 +1,1 @@
-"""Decides what a job needs next, and what its status says. It does no IO."""
+"""Decides what a job needs next, and what its status says. It does no IO. Begin at `reconcile`."""

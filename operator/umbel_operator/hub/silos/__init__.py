@@ -1,1 +1,1 @@
-"""The registered silos, and which of them take part in a job."""
+"""The registered silos, and which of them take part in a job. Begin at `participants`."""

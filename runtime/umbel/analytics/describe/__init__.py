@@ -1,1 +1,4 @@
-"""The step `describe`: counts, moments, percentiles, histograms, cross tables and correlations."""
+"""The step `describe`: counts, moments, percentiles, histograms, cross tables and correlations.
+
+Begin at `questions`.
+"""

@@ -1,4 +1,4 @@
-"""Presents the result of an analysis. ``result`` is the content of result.json."""
+"""Presents the result of an analysis. ``result`` is the content of result.json. Begin at `document`."""
 
 from __future__ import annotations
 

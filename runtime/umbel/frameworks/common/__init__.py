@@ -1,1 +1,1 @@
-"""What the adapters of all frameworks share."""
+"""What the adapters of all frameworks share. Begin at `adapter`."""

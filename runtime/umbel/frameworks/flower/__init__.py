@@ -1,1 +1,1 @@
-"""Runs apps that were written for Flower."""
+"""Runs apps that were written for Flower. Begin at `client`."""

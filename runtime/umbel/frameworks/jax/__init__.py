@@ -1,1 +1,1 @@
-"""Support for JAX."""
+"""Support for JAX. Begin at `adapter`."""

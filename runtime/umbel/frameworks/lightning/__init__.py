@@ -1,1 +1,1 @@
-"""Support for Lightning."""
+"""Support for Lightning. Begin at `adapter`."""

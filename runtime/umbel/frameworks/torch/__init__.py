@@ -1,1 +1,1 @@
-"""Support for PyTorch, on which that for Lightning and transformers builds."""
+"""Support for PyTorch, on which that for Lightning and transformers builds. Begin at `adapter`."""

@@ -1,1 +1,1 @@
-"""Support for the `Trainer` of Hugging Face."""
+"""Support for the `Trainer` of Hugging Face. Begin at `adapter`."""

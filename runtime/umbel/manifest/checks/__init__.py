@@ -1,1 +1,4 @@
-"""Checks a manifest beyond its single fields: which settings exclude each other, and which are risky."""
+"""Checks a manifest beyond its single fields: which settings exclude each other, and which are risky.
+
+Begin at `consistency`.
+"""

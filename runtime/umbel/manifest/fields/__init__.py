@@ -1,1 +1,1 @@
-"""The pydantic models of a manifest's fields, and the types that they share."""
+"""The pydantic models of a manifest's fields, and the types that they share. Begin at `job`."""

@@ -1,1 +1,4 @@
-"""Keeps track of a job's members and selects those that train. They are silos, devices or virtual clients."""
+"""Keeps track of a job's members and selects those that train. They are silos, devices or virtual clients.
+
+Begin at `membership`.
+"""

@@ -1,1 +1,1 @@
-"""What is checked and estimated before a run starts."""
+"""What is checked and estimated before a run starts. Begin at `estimate`."""

@@ -1,1 +1,1 @@
-"""The server of a job with a program."""
+"""The server of a job with a program. Begin at `server`."""

@@ -1,1 +1,1 @@
-"""What the server publishes: status, metrics, logs and traces."""
+"""What the server publishes: status, metrics, logs and traces. Begin at `publication`."""

@@ -1,1 +1,1 @@
-"""Where virtual clients run: in worker processes or on a Dask cluster."""
+"""Where virtual clients run: in worker processes or on a Dask cluster. Begin at `executor`."""

@@ -1,1 +1,1 @@
-"""The transport over gRPC."""
+"""The transport over gRPC. Begin at `transport`."""

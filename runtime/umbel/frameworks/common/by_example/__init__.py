@@ -1,1 +1,4 @@
-"""Evaluation under differential privacy: every adapter calls `evaluate` on one example at a time."""
+"""Evaluation under differential privacy: every adapter calls `evaluate` on one example at a time.
+
+Begin at `counting`.
+"""
