@@ -94,6 +94,7 @@ APART = {  # fields that conflict with the others, or that no rule can see
     "rounds.stopWhen.plateau": ({"patience": 1}, {"patience": 2}),
     "server.expose.loadBalancerClass": ("a/b", "a/c"),
     "continueFrom": ("a", "b"),
+    "results.compareWith": (["Alone"], ["Alone", "Initial"]),
     "strategy.weights": tuple({f"silo-{n}": weight for n in range(1, 6)} for weight in (1, 2)),
     "app.program": ("a:b", "a:c"),
     "analysis": (ANALYSIS, {**ANALYSIS, "columns": {"age": {}, "weight": {}}}),
@@ -107,6 +108,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "data": {},
     "prepare": {},
     "continueFrom": {},
+    "results": {"evaluation": {"initial": True}},
     "strategy": {},
     **{name: {"rounds__quorum": 5} for name in ("app", "analysis", "privacy")},
     "pool": {"silos": [], "rounds__updates": 3, "privacy__allowSmallCohort": True},
@@ -160,6 +162,13 @@ class TestWhatMayChange:
         new = copy.deepcopy(old := dict(answer.body))
         new["spec"]["app"][field] = SCRIPT[field][1]
         assert after(jobs, old, new) == [f"spec.app.{field}: {CANNOT_CHANGE}"]
+
+    def test_the_rounds_of_a_job_with_trials_are_fixed(self, jobs: ResourceWriter) -> None:
+        old = dict(jobs.create(job("tried", results__compareWith=["Alone"]), dry_run=False).body)
+        new = copy.deepcopy(old)
+        new["spec"]["rounds"]["total"] += 1
+        (refusal,) = after(jobs, old, new)
+        assert "as no trial would fit" in refusal
 
     def test_an_unchanged_job_is_accepted(self, jobs: ResourceWriter, full: dict[str, Any]) -> None:
         assert jobs.replace(full).accepted

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from umbel.privacy.noise import MAX_PARTICIPATIONS
 from umbel.rounds import preflight, reasons, transitions
@@ -49,6 +50,7 @@ class View:
     rounds_without_a_silo: int = 0  # with the next: in a row, and 0 unless every round asks every silo
     rounds_with_late_evaluations: int = 0
     lost_rounds: int = 0  # whose epochs the model lacks since a restore
+    gains: Sequence[dict[str, Any]] = ()  # see `umbel.core.gain_keeper`
 
 
 def view_of(state: State, now: float) -> View:

@@ -83,4 +83,5 @@ class ModelRecords:
 
     def _with_ending(self, ended: View) -> Origin:
         origin = replace(self._origin, lost_rounds=ended.lost_rounds)
+        origin = replace(origin, gains={str(ended.round): list(ended.gains)} if ended.gains else {})
         return origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))

@@ -14,6 +14,7 @@ from typing import NamedTuple
 log = logging.getLogger("umbel.client")
 
 FILE = "own-metrics.jsonl"
+SETUP_FILE = "own-setups.jsonl"  # `parse` takes its lines after those of the other
 
 
 class OwnEvaluation(NamedTuple):
@@ -23,6 +24,7 @@ class OwnEvaluation(NamedTuple):
     examples: int
     metrics: Mapping[str, float]
     pooled: Mapping[str, float] = {}
+    setup: Mapping[str, str] = {}  # see `umbel.common.baselines`
 
 
 def note(state: Path, job_uid: str, found: OwnEvaluation) -> None:
@@ -36,12 +38,17 @@ def note_pooled(state: Path, job_uid: str, round: int, metrics: Mapping[str, flo
     _append(state, {"job": job_uid, "round": round, "pooled": dict(sorted(metrics.items()))})
 
 
-def _append(state: Path, line: Mapping[str, object]) -> None:
+def note_setup(state: Path, job_uid: str, round: int, setup: Mapping[str, str]) -> None:
+    """Appends the settings and the data digest behind a round's evaluation."""
+    _append(state, {"job": job_uid, "round": round, "setup": dict(setup)}, SETUP_FILE)
+
+
+def _append(state: Path, line: Mapping[str, object], name: str = FILE) -> None:
     try:
-        with (state / FILE).open("a", encoding="utf-8") as file:
+        with (state / name).open("a", encoding="utf-8") as file:
             file.write(json.dumps(line) + "\n")
     except OSError as error:
-        log.warning("%s cannot be written, so it lacks round %s: %s", state / FILE, line["round"], error.strerror)
+        log.warning("%s cannot be written, so it lacks round %s: %s", state / name, line["round"], error.strerror)
 
 
 def parse(content: bytes) -> list[OwnEvaluation]:
@@ -52,6 +59,10 @@ def parse(content: bytes) -> list[OwnEvaluation]:
     for line in content.splitlines():
         with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
             given = json.loads(line)
+            if "setup" in given and given["job"] == job:
+                own = rounds[int(given["round"])]
+                rounds[own.round] = own._replace(setup=dict(given["setup"]))
+                continue
             if "pooled" in given:
                 if given["job"] == job:
                     own = rounds[int(given["round"])]
