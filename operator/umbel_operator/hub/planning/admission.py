@@ -62,19 +62,20 @@ def admission(
     request = _request(obj, job, silos, observed, quorum)
     if stage.outcome is not None:  # it holds only the silos that still fetch the final model
         request = _request(obj, job, [silo for silo in silos if not silo.has_model], observed, quorum)
-        held = observed.queue.turns.get(request.uid)
-        turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
+        last_turn = observed.queue.turns.get(request.uid)
+        holds_silos = last_turn is None or last_turn.stage == "Admitted"
+        turn = Turn(replace(request, trains=True), "Admitted") if holds_silos else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
-    waiting = _approvals(job, silos, quorum, clients, request, certified, now)
+    waiting = _await_approvals(job, silos, quorum, clients, request, certified, now)
     if waiting is not None:
         return waiting
-    answers = None
+    answers_due = None
     if not certified and job.spec.approval_wait_seconds:
-        request, answers = _while_asking(request, silos, clients, stage.started or now, now)
+        request, answers_due = _await_first_reports(request, silos, clients, stage.started or now, now)
     turn = next_turn(request, observed.queue, now)
     certified = certified or turn.stage not in ("Asking", "Waiting")
-    return JobAdmission(_condition(turn), turn, certified, answers or turn.until)
+    return JobAdmission(_condition(turn), turn, certified, answers_due or turn.until)
 
 
 def while_waiting(stage: JobStage, verdict: JobAdmission | None, obj: Object, observed: Observed) -> JobStage:
@@ -84,8 +85,8 @@ def while_waiting(stage: JobStage, verdict: JobAdmission | None, obj: Object, ob
     # A new job's server starts once, so that a wrong image is found before anybody approves it.
     server = find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY)
     untried = server.get("status") != "True" and server.get("reason") not in (*reasons.WAITS, reasons.SUSPENDED)
-    tried_now = untried and observed.server.status is None and verdict.turn is None and not verdict.certificates
-    return JobStage(None, None, tried_now, "Suspended", waits=verdict.condition)
+    starts_server = untried and observed.server.status is None and verdict.turn is None and not verdict.certificates
+    return JobStage(None, None, starts_server, "Suspended", waits=verdict.condition)
 
 
 def starting_silos(job: FederatedJob, silos: list[SiloStatus]) -> frozenset[str]:
@@ -100,7 +101,7 @@ def starting_silos(job: FederatedJob, silos: list[SiloStatus]) -> frozenset[str]
 # ---- approvals
 
 
-def _approvals(
+def _await_approvals(
     job: FederatedJob,
     silos: list[SiloStatus],
     quorum: int,
@@ -114,13 +115,14 @@ def _approvals(
     A job whose preparation was denied does not: it needs its server to find out that it has failed.
     """
     pending = [silo.participant.name for silo in silos if silo.reason in reasons.UNAPPROVED]
-    patience = job.spec.approval_wait_seconds
-    if not pending or not patience or request.trains or (denials(job, silos) and not request.begun):
+    wait_seconds = job.spec.approval_wait_seconds
+    if not pending or not wait_seconds or request.trains or (denials(job, silos) and not request.begun):
         return None
     counted = counting(job, silos)
     approved = sum(silo.member for silo in counted)
-    until = max(_created(clients[name], now) for name in pending) + patience
+    until = max(_created(clients[name], now) for name in pending) + wait_seconds
     waits = f"waits for the approval of {named(pending)}"
+    # Approvals that the quorum needs are awaited without a limit. Others are awaited only before the job first runs.
     if approved < quorum <= approved + sum(silo.reason in reasons.UNAPPROVED for silo in counted):
         step = "a round" if quorum == (job.spec.rounds.quorum or 1) else "spec.prepare"
         message = f"{waits}; {step} needs {quorum} silos, and {approved} have approved"
@@ -135,7 +137,7 @@ def _approvals(
     )
 
 
-def _while_asking(
+def _await_first_reports(
     request: Request, silos: list[SiloStatus], clients: Mapping[str, Object], started: float, now: float
 ) -> tuple[Request, float | None]:
     """Returns the request of a job that waits for the first reports of live agents, and until when it does."""
@@ -194,9 +196,9 @@ def _trains(obj: Object, observed: Observed) -> bool:
 def _was_admitted(obj: Object, observed: Observed) -> bool:
     """A job that an earlier release has started has no condition Admitted, and goes on."""
     conditions = (obj.get("status") or {}).get("conditions")
-    said = find(conditions, reasons.ADMITTED)
-    if said:
-        return bool(said["status"] == "True")
+    admitted = find(conditions, reasons.ADMITTED)
+    if admitted:
+        return bool(admitted["status"] == "True")
     return find(conditions, reasons.PROGRESSING).get("status") == "True" and has_begun(obj, observed)
 
 

@@ -15,30 +15,30 @@ from umbel_operator.hub.observed import Object
 
 MAX_DATASETS = 256
 MAX_CHARACTERS = 63  # the longest text in a Silo's status
-SAID = "said"  # key of a trimmed Lease: the renewal time by the agent's own clock
+AGENT_TIME = "said"  # key of a trimmed Lease: the renewal time by the agent's own clock
 
 
 def received(lease: Object, before: Object | None, now: float) -> dict[str, Any]:
     """Returns the trimmed Lease, with the time at which the hub saw it change, because an agent's clock may be minutes
     off. ``before``: its previous trimmed version; None at first, when only the agent's clock tells how old the Lease
     is."""
-    said = (lease.get("spec") or {}).get("renewTime")
-    notes = lease["metadata"].get("annotations") or {}
-    report = {names.AGENT_REPORT: notes[names.AGENT_REPORT]} if names.AGENT_REPORT in notes else {}
-    kept: dict[str, Any] = {"metadata": {"annotations": report}, "spec": {}}
-    if not said:
-        return kept
-    if before is not None and before["spec"].get(SAID) == said:
-        kept["spec"] = before["spec"]
+    agent_time = (lease.get("spec") or {}).get("renewTime")
+    annotations = lease["metadata"].get("annotations") or {}
+    report = {names.AGENT_REPORT: annotations[names.AGENT_REPORT]} if names.AGENT_REPORT in annotations else {}
+    trimmed: dict[str, Any] = {"metadata": {"annotations": report}, "spec": {}}
+    if not agent_time:
+        return trimmed
+    if before is not None and before["spec"].get(AGENT_TIME) == agent_time:  # it has not been renewed
+        trimmed["spec"] = before["spec"]
     else:
-        at = now if before is not None else min(_seconds(said), now)
-        kept["spec"] = {"renewTime": timestamp(at), SAID: said}
-    return kept
+        renewed_at = now if before is not None else min(_seconds_or_zero(agent_time), now)
+        trimmed["spec"] = {"renewTime": timestamp(renewed_at), AGENT_TIME: agent_time}
+    return trimmed
 
 
-def _seconds(said: str) -> float:
+def _seconds_or_zero(agent_time: str) -> float:
     try:
-        return seconds(said)
+        return seconds(agent_time)
     except (ValueError, OverflowError):
         return 0.0
 
@@ -46,26 +46,26 @@ def _seconds(said: str) -> float:
 def report(lease: Object | None) -> dict[str, Any]:
     """Returns what the agent reports about its silo; {} if that cannot be read."""
     try:
-        found = json.loads(((lease or {})["metadata"].get("annotations") or {})[names.AGENT_REPORT])
+        parsed = json.loads(((lease or {})["metadata"].get("annotations") or {})[names.AGENT_REPORT])
     except (KeyError, TypeError, ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def text(report: dict[str, Any], key: str) -> str | None:
-    said = report.get(key)
-    return said[:MAX_CHARACTERS] if isinstance(said, str) and said.isprintable() else None
+    value = report.get(key)
+    return value[:MAX_CHARACTERS] if isinstance(value, str) and value.isprintable() else None
 
 
 def max_clients(report: dict[str, Any]) -> int | None:
-    said = report.get("maxClients")
-    return said if isinstance(said, int) and said >= 1 else None
+    limit = report.get("maxClients")
+    return limit if isinstance(limit, int) and limit >= 1 else None
 
 
 def datasets(report: dict[str, Any]) -> tuple[str, ...] | None:
     """Returns each name once, as the API server requires; None if the agent does not report its datasets."""
-    found = report.get("datasets")
-    if not isinstance(found, list):
+    listed = report.get("datasets")
+    if not isinstance(listed, list):
         return None
-    fitting = {name for name in found if isinstance(name, str) and len(name) <= MAX_CHARACTERS and name.isprintable()}
-    return tuple(sorted(fitting)[:MAX_DATASETS])
+    valid = {name for name in listed if isinstance(name, str) and len(name) <= MAX_CHARACTERS and name.isprintable()}
+    return tuple(sorted(valid)[:MAX_DATASETS])

@@ -14,8 +14,8 @@ from umbel_operator.kube import Kind, Kube, Object
 
 async def count_as_applied(kube: Kube, kind: Kind, name: str, namespace: str, manager: str) -> None:
     """Raises ApiError 409 if the object changes meanwhile."""
-    found = await kube.get(kind, name, namespace)
-    meta = {} if found is None else found["metadata"]
+    live = await kube.get(kind, name, namespace)
+    meta = {} if live is None else live["metadata"]
     owners = with_one_apply(meta.get("managedFields") or [], manager)
     if owners is not None:
         body = {"metadata": {"managedFields": owners, "resourceVersion": meta["resourceVersion"]}}
@@ -30,10 +30,10 @@ def with_one_apply(owners: Sequence[Object], manager: str) -> list[Object] | Non
         return None
     fields: dict[str, Any] = {}
     for owner in own:
-        fields = _both(fields, owner["fieldsV1"])
+        fields = _merge_field_trees(fields, owner["fieldsV1"])
     return [*(owner for owner in owners if owner not in own), {**own[-1], "operation": "Apply", "fieldsV1": fields}]
 
 
-def _both(one: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
+def _merge_field_trees(one: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
     """Returns the fields of both trees."""
-    return {**one, **{name: _both(one.get(name, {}), below) for name, below in other.items()}}
+    return {**one, **{name: _merge_field_trees(one.get(name, {}), below) for name, below in other.items()}}

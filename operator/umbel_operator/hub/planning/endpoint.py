@@ -34,7 +34,7 @@ def endpoint(job: FederatedJob, observed: Observed, before: str = "") -> tuple[s
             waiting = "a node with an address"
         case "LoadBalancer":
             entries = ((live.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
-            host = expose.host or _chosen((each.get("ip") or each.get("hostname") for each in entries), before)
+            host = expose.host or _choose_host((entry.get("ip") or entry.get("hostname") for entry in entries), before)
             port = FEDERATION
             waiting = "the load balancer's address"
         case "Gateway" if not observed.route_version:
@@ -54,23 +54,23 @@ def _refused_route(observed: Observed) -> str:
         if kind != "TLSRoute":
             continue
         for parent in (live.get("status") or {}).get("parents", ()):
-            for said in parent.get("conditions") or ():
-                if said["type"] in ("Accepted", "ResolvedRefs") and said["status"] == "False":
-                    return f"the Gateway to accept TLSRoute {name} ({said['reason']}: {said['message']})"
+            for condition in parent.get("conditions") or ():
+                if condition["type"] in ("Accepted", "ResolvedRefs") and condition["status"] == "False":
+                    return f"the Gateway to accept TLSRoute {name} ({condition['reason']}: {condition['message']})"
     return ""
 
 
 def admin_address(objects: Mapping[Key, Object], job: Object) -> str | None:
     """The address of the server's admin port inside the hub's cluster; None until its Service has a cluster IP."""
-    return _inside(objects, job, names.admin(job["metadata"]["name"]), ADMIN)
+    return _cluster_address(objects, job, names.admin(job["metadata"]["name"]), ADMIN)
 
 
 def server_address(objects: Mapping[Key, Object], job: Object) -> str | None:
     """Like `admin_address`, for the port of the job's first transport. The entrance connects to it."""
-    return _inside(objects, job, names.server(job["metadata"]["name"]), FEDERATION)
+    return _cluster_address(objects, job, names.server(job["metadata"]["name"]), FEDERATION)
 
 
-def _inside(objects: Mapping[Key, Object], job: Object, service: str, port: int) -> str | None:
+def _cluster_address(objects: Mapping[Key, Object], job: Object, service: str, port: int) -> str | None:
     live = objects.get(("Service", job["metadata"]["namespace"], service))
     host = (live or {}).get("spec", {}).get("clusterIP")
     return join(host, port) if host and host != "None" else None
@@ -81,17 +81,17 @@ def _node_port(service: object) -> int:
     return int(ports[0].get("nodePort") or 0)
 
 
-def _chosen(hosts: Iterable[str | None], before: str) -> str | None:
+def _choose_host(hosts: Iterable[str | None], before: str) -> str | None:
     listed = [host for host in hosts if host]
-    kept = urlsplit(before).hostname
-    return next((host for host in listed if host.lower() == kept), next(iter(listed), None))
+    current_host = urlsplit(before).hostname
+    return next((host for host in listed if host.lower() == current_host), next(iter(listed), None))
 
 
 def _gateway(job: FederatedJob, observed: Observed, before: str) -> tuple[str | None, int]:
     expose = job.spec.server.expose
     gateway = observed.gateway or {}
     addresses = (gateway.get("status") or {}).get("addresses") or []
-    host = expose.host or _chosen((each.get("value") for each in addresses), before)
+    host = expose.host or _choose_host((address.get("value") for address in addresses), before)
     section = expose.gateway_ref.section_name if expose.gateway_ref else None
     listeners = (gateway.get("spec") or {}).get("listeners") or []
     fitting = [entry for entry in listeners if entry.get("name") == section or (not section and _is_passthrough(entry))]

@@ -60,8 +60,14 @@ def job_stage(
 ) -> JobStage:
     status = obj.get("status") or {}
     suspended = job.spec.suspend
-    started = seconds(status["startTime"]) if status.get("startTime") and not _was_kept(obj, observed) else now
-    outcome = recorded_outcome(status) or _reached(obj, observed, pod, now) or _denied(job, silos, observed, now)
+    started = (
+        seconds(status["startTime"]) if status.get("startTime") and not _was_paused_by_uninstall(obj, observed) else now
+    )
+    outcome = (
+        recorded_outcome(status)
+        or _find_new_outcome(obj, observed, pod, now)
+        or _fail_denied_preparation(job, silos, observed, now)
+    )
     overdue = started + job.spec.active_deadline_seconds + DEADLINE_SLACK
     if outcome is None and not suspended:
         # A complete job does not wait for its deadline, because the exit code is lost when the pod is replaced.
@@ -108,7 +114,7 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
     return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
 
 
-def _was_kept(obj: Object, observed: Observed) -> bool:
+def _was_paused_by_uninstall(obj: Object, observed: Observed) -> bool:
     """Whether the hub was uninstalled while its jobs were kept, so that this job has not run for a while. Uninstalling
     scales the server to zero and removes its digest."""
     name = names.server(obj["metadata"]["name"])
@@ -154,7 +160,7 @@ def recorded_outcome(status: Object) -> JobOutcome | None:
     return None
 
 
-def _reached(obj: Object, observed: Observed, pod: PodState, now: float) -> JobOutcome | None:
+def _find_new_outcome(obj: Object, observed: Observed, pod: PodState, now: float) -> JobOutcome | None:
     answer = observed.server.status
     if answer is not None and answer.get("uid") == names.job_uid(obj):
         if answer["phase"] in ("Complete", "Failed"):
@@ -172,7 +178,9 @@ def _reached(obj: Object, observed: Observed, pod: PodState, now: float) -> JobO
     return None
 
 
-def _denied(job: FederatedJob, silos: list[SiloStatus], observed: Observed, now: float) -> JobOutcome | None:
+def _fail_denied_preparation(
+    job: FederatedJob, silos: list[SiloStatus], observed: Observed, now: float
+) -> JobOutcome | None:
     """Ends a job whose preparation would wait in vain. Only the server knows that it has no result yet."""
     if not (observed.server.status or {}).get("preparing"):
         return None
@@ -186,39 +194,37 @@ def _denied(job: FederatedJob, silos: list[SiloStatus], observed: Observed, now:
 def has_begun(obj: Object, observed: Observed) -> bool:
     """Whether a server may exist, or a model that would be lost."""
     meta = obj["metadata"]
-    there = ("StatefulSet", meta["namespace"], names.server(meta["name"])) in observed.objects
-    return there or bool(((obj.get("status") or {}).get("round") or {}).get("number"))
+    has_server = ("StatefulSet", meta["namespace"], names.server(meta["name"])) in observed.objects
+    return has_server or bool(((obj.get("status") or {}).get("round") or {}).get("number"))
 
 
 def foreign_objects(observed: Observed) -> str | None:
     """Returns which objects of others keep the job from making its own, and the remedy; None if there are none."""
-    found = sorted(
+    foreign = sorted(
         f"{kind} {name}" for (kind, _, name), occupant in observed.occupants.items() if occupant.owner == "Foreign"
     )
-    if not found:
+    if not foreign:
         return None
-    are = "exists already and belongs" if len(found) == 1 else "exist already and belong"
-    return f"{', '.join(found)} {are} to somebody else; give the job another name, or remove what is not needed"
+    are = "exists already and belongs" if len(foreign) == 1 else "exist already and belong"
+    return f"{', '.join(foreign)} {are} to somebody else; give the job another name, or remove what is not needed"
 
 
 def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState, now: float) -> bool:
     """Whether the server still hands the final model to the silos. It does not if the operator ended the job itself."""
     if find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY).get("reason") == reasons.ENDED:
         return False  # it was scaled to zero, and a terminating pod may no longer show the exit that was the reason
-    answer = (observed.server.status or {}).get("phase")
-    by_itself = outcome.reason in (reasons.DEADLINE_EXCEEDED, PREPARATION_FAILED) and answer not in (
-        "Complete",
-        "Failed",
-    )
-    if by_itself or outcome.reason in ENDED_BY_OPERATOR:
+    # Either the server or the operator may give these two reasons.
+    server_has_ended = (observed.server.status or {}).get("phase") in ("Complete", "Failed")
+    is_overruled = outcome.reason in (reasons.DEADLINE_EXCEEDED, PREPARATION_FAILED) and not server_has_ended
+    if is_overruled or outcome.reason in ENDED_BY_OPERATOR:
         return False
     # After a crash and a restart, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)
     limit = LINGER_SECONDS
     if outcome.type == "Complete":
-        usual = Rounds.model_fields["timeout_seconds"].default
-        timeout = (obj["spec"].get("rounds") or {}).get("timeoutSeconds", usual)
-        # The server waits one patience for a silo that is offline, also if it is restarted meanwhile.
+        default_timeout = Rounds.model_fields["timeout_seconds"].default
+        timeout = (obj["spec"].get("rounds") or {}).get("timeoutSeconds", default_timeout)
+        # The server waits a tenth of the timeout for a silo that is offline, also if it is restarted meanwhile.
         limit = max(limit, patience_seconds(timeout, is_pool="pool" in obj["spec"]) + ANSWER_SECONDS)
         if now < (observed.server.silent_since or now) + ANSWER_SECONDS:
             limit += FINAL_MODEL_ROUNDS * timeout

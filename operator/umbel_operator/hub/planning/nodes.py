@@ -17,22 +17,22 @@ def addresses(nodes: Iterable[Object], endpoint: str, now: float) -> tuple[str, 
     kept while its node exists, because a change of the address restarts every client."""
     nodes = list(nodes)
     ready = [node for node in nodes if _ready(node).get("status") == "True"]
-    found = [address for kind in KINDS for node in ready for address in _addresses_of(node, kind)]
+    usable = [address for kind in KINDS for node in ready for address in _addresses_of(node, kind)]
     host = urlsplit(endpoint).hostname
-    recent = (node for node in nodes if node not in ready and now - _ready_since(node) < NOT_READY_SECONDS)
+    recent = (node for node in nodes if node not in ready and now - _readiness_changed_at(node) < NOT_READY_SECONDS)
     if host in {address for node in (*ready, *recent) for kind in KINDS for address in _addresses_of(node, kind)}:
-        return (str(host), *(address for address in found if address != host))
-    return tuple(found)
+        return (str(host), *(address for address in usable if address != host))
+    return tuple(usable)
 
 
 def _addresses_of(node: Object, kind: str) -> Iterator[str]:
-    return (each["address"] for each in node["status"].get("addresses") or () if each["type"] == kind)
+    return (entry["address"] for entry in node["status"].get("addresses") or () if entry["type"] == kind)
 
 
 def _ready(node: Object) -> Object:
     return find(node["status"].get("conditions"), "Ready")
 
 
-def _ready_since(node: Object) -> float:
-    said = _ready(node).get("lastTransitionTime")
-    return seconds(said) if said else 0.0
+def _readiness_changed_at(node: Object) -> float:
+    changed_at = _ready(node).get("lastTransitionTime")
+    return seconds(changed_at) if changed_at else 0.0

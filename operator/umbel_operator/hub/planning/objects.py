@@ -32,31 +32,31 @@ def wanted_objects(view: JobView) -> list[Object]:
 def settled_objects(view: JobView, objects: list[Object]) -> tuple[Key, ...]:
     """Returns the objects that need not be written."""
     applied = view.observed.applied
-    return tuple(key(each) for each in objects if same(each, _live(view, each), applied.get(key(each))))
+    return tuple(key(obj) for obj in objects if same(obj, _live(view, obj), applied.get(key(obj))))
 
 
 def writes(view: JobView, objects: list[Object]) -> Iterator[Action]:
     """``objects``: those that are not as they should be. Objects of others are left alone, and a write that failed is
     not repeated before its time."""
-    yield from _uncollected(view)
-    for each in objects:
-        index = key(each)
-        live = _live(view, each)
+    yield from _adopt_uncollected(view)
+    for wanted in objects:
+        index = key(wanted)
+        live = _live(view, wanted)
         occupant = view.observed.occupants.get(index)
         failure = view.observed.write_failures.get(index)
         if failure is not None and view.now < failure.until:
             continue
-        if each["kind"] == "StatefulSet" and live is None and view.observed.occupants:
+        if wanted["kind"] == "StatefulSet" and live is None and view.observed.occupants:
             # The pod would start with the manifest and the keys that others have under these names.
             if occupant is not None and occupant.owner == "Job":
                 yield Delete("StatefulSet", index[1], index[2], occupant.uid)  # it selects the pods of an earlier job
             continue
         if occupant is None or occupant.owner == "Job":
             uid = live["metadata"]["uid"] if live is not None else occupant.uid if occupant is not None else None
-            yield Apply(stamped(each), uid)
+            yield Apply(stamped(wanted), uid)
 
 
-def _uncollected(view: JobView) -> Iterator[Orphan]:
+def _adopt_uncollected(view: JobView) -> Iterator[Orphan]:
     """Takes over what the garbage collector has left of an earlier job of this name.
 
     The collector misses a deletion for good if the job is deleted and applied again while its watch is down, as it is
@@ -86,32 +86,32 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     yield server.config_map(identity, resolved_manifest(job_for_config_map(view)))
     if observed.tls is not None:
         yield server.tls_secret(identity, observed.tls)
-    runs = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
+    stateful_set = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
     earlier = earlier_job.recorded(view.obj)
     if earlier and earlier_job.is_mounted(view.obj, observed):
-        runs = pod.with_earlier_job(runs, earlier["name"], earlier["uid"])
-    notes = {
-        **_for_readers(runs["spec"]["template"]["spec"], view.settings.servers),
+        stateful_set = pod.with_earlier_job(stateful_set, earlier["name"], earlier["uid"])
+    annotations = {
+        **_reader_annotations(stateful_set["spec"]["template"]["spec"], view.settings.servers),
         names.TOTAL: str(job.spec.rounds.total),
     }
-    volume = server.volume(identity, job, {**notes, **_on_the_volume(view)})
+    volume = server.volume(identity, job, {**annotations, **_outcome_annotations(view)})
     if not ended or key(volume) in observed.objects:  # a volume that was removed after the job's end is not made again
         yield volume
-    yield unless_made_earlier(runs, pod.earlier_stateful_set(runs, job), _live(view, runs))
+    yield unless_made_earlier(stateful_set, pod.earlier_stateful_set(stateful_set, job), _live(view, stateful_set))
     yield from server.tls_routes(identity, job, observed.route_version)
 
 
-def _for_readers(server_pod: Object, servers: ServerSettings) -> Mapping[str, str]:
+def _reader_annotations(server_pod: Object, servers: ServerSettings) -> Mapping[str, str]:
     """Returns the annotations from which `umbel model` makes a pod that starts where the server's does, and that the
     same policies admit. It does not get the job's own labels, by which Services select the server."""
     inherited = ("imagePullSecrets", "nodeSelector", "tolerations", "priorityClassName")
     fields = {name: server_pod[name] for name in inherited if name in server_pod}
-    for name, given in (("labels", servers.pod_labels), ("annotations", servers.pod_annotations)):
-        fields |= {name: dict(given)} if given else {}
+    for name, entries in (("labels", servers.pod_labels), ("annotations", servers.pod_annotations)):
+        fields |= {name: dict(entries)} if entries else {}
     return {names.IMAGE: server_pod["containers"][0]["image"] or "", names.READER: json.dumps(fields, sort_keys=True)}
 
 
-def _on_the_volume(view: JobView) -> Mapping[str, str]:
+def _outcome_annotations(view: JobView) -> Mapping[str, str]:
     """Returns the annotations from which `umbel model` finds the final model. They are written before the job's status
     says Complete, because the job may be deleted at any time from then on. If the server has not reported its final
     model, they say only that there is one. Of a failed job they say why it failed."""
@@ -124,27 +124,31 @@ def _on_the_volume(view: JobView) -> Mapping[str, str]:
     finished = {names.FINISHED: timestamp(outcome.at)}
     if not model:
         return finished
-    said = json.dumps(
+    model_json = json.dumps(
         {name: model[name] for name in ("round", "digest", "path", "best") if name in model}, sort_keys=True
     )
-    return {names.MODEL: said, **finished}
+    return {names.MODEL: model_json, **finished}
 
 
 def _clients(view: JobView) -> Iterator[Object]:
     """Yields the FederatedClients once the server has an address, so that each is written only once. A load balancer
     may take minutes to get one; then they are written earlier, and silos can ask for certificates meanwhile."""
-    slow = view.job.spec.server.expose.type in ("LoadBalancer", "Gateway")
+    address_is_slow = view.job.spec.server.expose.type in ("LoadBalancer", "Gateway")
     terms = JobTerms.for_agents(view.job) if needs_terms(view.job) else None
     waits = view.stage.waits
     turn = view.admission.turn if view.admission else None
     for silo in view.silos:
-        if not silo.present or not (view.url or slow):
+        if not silo.present or not (view.url or address_is_slow):
             continue
         name = view.client(silo.participant.name)
         if view.stage.outcome is not None and name not in view.observed.clients:
             continue
-        blocked = turn is not None and turn.stage == "Blocked" and turn.runs_in(silo.participant.name)
-        desired = "Suspended" if silo.reason == reasons.SILO_SUSPENDED else "Running" if blocked else view.stage.clients
+        if silo.reason == reasons.SILO_SUSPENDED:
+            desired = "Suspended"
+        elif turn is not None and turn.stage == "Blocked" and turn.runs_in(silo.participant.name):
+            desired = "Running"  # the job waits, but this client has to keep its place in the silo's scheduler
+        else:
+            desired = view.stage.clients
         # The server may wait long for a silo that is offline. Those that have the model need not wait with it.
         is_finished = view.stage.clients == "Finished" or (view.stage.outcome is not None and silo.has_model)
         yield client.federated_client(
@@ -180,10 +184,11 @@ def _is_certified(view: JobView, client: str) -> bool:
     return bool(view.observed.clients.get(client, {}).get("spec", {}).get("certificate"))
 
 
-def _live(view: JobView, each: Object) -> Object | None:
-    if each["kind"] == "FederatedClient":
-        return view.observed.clients.get(each["metadata"]["name"])
-    return view.observed.objects.get(key(each))
+def _live(view: JobView, wanted: Object) -> Object | None:
+    """Returns the object as the API server has it now."""
+    if wanted["kind"] == "FederatedClient":
+        return view.observed.clients.get(wanted["metadata"]["name"])
+    return view.observed.objects.get(key(wanted))
 
 
 def clients_to_delete(view: JobView) -> Iterator[Delete]:
@@ -200,13 +205,13 @@ def clients_to_delete(view: JobView) -> Iterator[Delete]:
 def lost_pod(view: JobView) -> Iterator[Action]:
     """Deletes the server's pod by force if its node has been silent for long. The StatefulSet would wait for the node
     forever. Two servers never train at once: the volume attaches to one node only, and each start has a new epoch."""
-    lost = view.observed.pod_node_lost
-    found = view.observed.pod
-    if lost is None or found is None or view.now < lost + NODE_LOST_SECONDS:
+    lost_since = view.observed.pod_node_lost
+    server_pod = view.observed.pod
+    if lost_since is None or server_pod is None or view.now < lost_since + NODE_LOST_SECONDS:
         return
     if view.stage.outcome is not None and "completionTime" not in (view.obj.get("status") or {}):
         return  # the pod's exit code may be the only evidence of the outcome, so the status is written first
-    meta = found["metadata"]
+    meta = server_pod["metadata"]
     if is_terminating(meta) and meta.get("deletionGracePeriodSeconds") == 0:
         return  # it has been deleted by force already
     yield Delete("Pod", meta["namespace"], meta["name"], meta["uid"], force=True)

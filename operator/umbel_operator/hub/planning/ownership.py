@@ -44,16 +44,16 @@ def occupant(live: Mapping[str, Any], obj: Mapping[str, Any]) -> Occupant:
     labels = meta.get("labels") or {}
     owners = {owner["uid"] for owner in meta.get("ownerReferences") or ()}
     owners |= {((live.get("spec") or {}).get("job") or {}).get("uid")} if live["kind"] == "FederatedClient" else set()
-    said = labels.get(names.JOB_UID, "")
-    own_volume = not said and meta["name"] == names.model_volume(job["name"], uid)  # somebody removed its label
-    if {job["uid"], uid} & owners or own_volume:
-        return Occupant("Job", meta["uid"], said)
-    earlier = {names.MANAGED_BY: "umbel", names.JOB: job["name"], names.JOB_NAMESPACE: job["namespace"]}
-    if not said or not earlier.items() <= labels.items():
-        return Occupant("Foreign", meta["uid"], said)
+    labeled_uid = labels.get(names.JOB_UID, "")
+    # The job's volume has no owner, so only its name is left if somebody has removed its label.
+    is_own_volume = not labeled_uid and meta["name"] == names.model_volume(job["name"], uid)
+    if {job["uid"], uid} & owners or is_own_volume:
+        return Occupant("Job", meta["uid"], labeled_uid)
+    labels_of_namesake = {names.MANAGED_BY: "umbel", names.JOB: job["name"], names.JOB_NAMESPACE: job["namespace"]}
+    is_of_earlier_job = labeled_uid and labels_of_namesake.items() <= labels.items()
     # A model volume has the uid of its job in its name, so another job's volume is never this job's to write to.
-    if live["kind"] == "PersistentVolumeClaim":
-        return Occupant("Foreign", meta["uid"], said)
+    if not is_of_earlier_job or live["kind"] == "PersistentVolumeClaim":
+        return Occupant("Foreign", meta["uid"], labeled_uid)
     if "deletionTimestamp" in meta:
-        return Occupant("Terminating", meta["uid"], said)
-    return Occupant("Garbage" if owners else "Job", meta["uid"], said)
+        return Occupant("Terminating", meta["uid"], labeled_uid)
+    return Occupant("Garbage" if owners else "Job", meta["uid"], labeled_uid)

@@ -79,15 +79,16 @@ GOING_SECONDS = 2.0  # how often objects are checked that the API server is abou
 def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float) -> JobPlan:
     """Returns the plan for one job. ``obj``: the FederatedJob as the API server has it. ``now``: Unix time."""
     pod = server_pod.pod_state(observed.pod, observed.config_failures, observed.pod_refused)
-    plan = _reconciled(obj, observed, pod, settings, now)
+    plan = _plan_job(obj, observed, pod, settings, now)
     outcome = recorded_outcome(obj.get("status") or {})
     if outcome is None or not _expired(obj, now) or lingers(outcome, obj, observed, pod, now):
         return plan
-    noted = [a for a in plan.actions if isinstance(a, Apply) and a.obj["kind"] == "PersistentVolumeClaim"]
-    return replace(plan, actions=tuple(noted)) if noted else JobPlan(delete_job=True)
+    # The job's time to live is over. It is deleted only once its volume says where the model is.
+    volume_writes = [a for a in plan.actions if isinstance(a, Apply) and a.obj["kind"] == "PersistentVolumeClaim"]
+    return replace(plan, actions=tuple(volume_writes)) if volume_writes else JobPlan(delete_job=True)
 
 
-def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSettings, now: float) -> JobPlan:
+def _plan_job(obj: Object, observed: Observed, pod: PodState, settings: HubSettings, now: float) -> JobPlan:
     meta = obj["metadata"]
     identity = JobIdentity(meta["name"], meta["namespace"], names.job_uid(obj), meta["uid"])
     running = running_spec(identity, observed)
@@ -96,8 +97,8 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         parsed = _with_first_defaults(parsed.record_given_parameters(), running)
         if _began_earlier(obj):
             parsed = parsed.begun_earlier()
-        _config_unchanged(parsed, running)
-        job, rest = _resolved(parsed, observed, running)
+        _check_config_unchanged(parsed, running)
+        job, shortage = _resolve_silos(parsed, observed, running)
         if (
             parsed.spec.continue_from
             and not earlier_job.recorded(obj)
@@ -105,11 +106,11 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         ):
             return _before_continuing(obj, parsed, observed, now)
     except JobError as error:
-        return _invalid(obj, observed, settings, running, str(error), now)
+        return _plan_invalid_job(obj, observed, settings, running, str(error), now)
     if job is None and recorded_outcome(obj.get("status") or {}):
         return JobPlan(again=_until_expired(obj, now))
     if job is None:
-        return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, rest, now))
+        return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, shortage, now))
     silos = _silo_statuses(job, identity, observed, settings)
     stage = job_stage(obj, job, silos, observed, pod, now)
     verdict = admission(obj, job, silos, observed, stage, now)
@@ -122,7 +123,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now, verdict, running)
     wanted = objects.wanted_objects(view)
     settled = objects.settled_objects(view, wanted)
-    actions = [*objects.writes(view, [each for each in wanted if key(each) not in settled])]
+    actions = [*objects.writes(view, [target for target in wanted if key(target) not in settled])]
     actions += objects.clients_to_delete(view)
     actions += objects.lost_pod(view)
     actions += _terms(view)
@@ -130,7 +131,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     actions += _announce_defaults(view)
     lingering = stage.outcome is not None and stage.server_runs
     turn = verdict.turn if verdict else None
-    return JobPlan(tuple(actions), _again(view), settled=settled, lingers=lingering, turn=turn)
+    return JobPlan(tuple(actions), _seconds_until_next_reconcile(view), settled=settled, lingers=lingering, turn=turn)
 
 
 def _silo_statuses(
@@ -141,9 +142,8 @@ def _silo_statuses(
     refused = set()
     for silo in (participant.name for participant in job.spec.silos):
         name = names.client(settings.trust_domain, identity.namespace, identity.name, silo)
-        found = observed.clients.get(name)
-        if found is not None:
-            clients[silo] = found
+        if name in observed.clients:
+            clients[silo] = observed.clients[name]
         trouble = observed.write_failures.get(("FederatedClient", names.silo_namespace(silo), name))
         if trouble is not None:
             write_failures[silo] = trouble.message
@@ -203,7 +203,7 @@ def _with_first_defaults(parsed: FederatedJob, running: Object | None) -> Federa
     return parsed.model_copy(update={"spec": parsed.spec.model_copy(update=kept)})
 
 
-def _resolved(parsed: FederatedJob, observed: Observed, running: Object | None) -> tuple[FederatedJob | None, str]:
+def _resolve_silos(parsed: FederatedJob, observed: Observed, running: Object | None) -> tuple[FederatedJob | None, str]:
     """Returns the job with its participants and "", or None and what the job waits for. Raises JobError."""
     if parsed.spec.silo_selector is None:
         return manifest.resolve(parsed), ""
@@ -226,7 +226,7 @@ def _before_continuing(obj: Object, parsed: FederatedJob, observed: Observed, no
     return JobPlan((SetStatus({**(obj.get("status") or {}), earlier_job.RECORD: earlier_job.record(observed)}),), 0.0)
 
 
-def _invalid(
+def _plan_invalid_job(
     obj: Object, observed: Observed, settings: HubSettings, running: Object | None, fault: str, now: float
 ) -> JobPlan:
     """Plans for a job whose spec is invalid. A new job fails, or waits if the operator is too old for it. A running job
@@ -238,9 +238,9 @@ def _invalid(
     refused = Condition(reasons.SPEC_ACCEPTED, "False", reason, mismatch or fault)
 
     def with_refusal(status: Object) -> dict[str, Any]:
-        said = merge(before.get("conditions") or (), [refused], generation, now)
+        refusal = merge(before.get("conditions") or (), [refused], generation, now)
         others = [entry for entry in status.get("conditions") or () if entry["type"] != refused.type]
-        return {**status, "conditions": [*others, *said]}
+        return {**status, "conditions": [*others, *refusal]}
 
     if running is not None and isinstance(obj["spec"].get("suspend"), bool):
         running = {**running, "suspend": obj["spec"]["suspend"]}  # a job can be suspended although its spec is invalid
@@ -252,9 +252,9 @@ def _invalid(
     if has_begun(obj, observed) and not recorded_outcome(before):
         # The server trains with a spec that is not known any more. It is left alone until the new one is corrected.
         return _with_status(obj, with_refusal(before))
-    left = _without_a_manifest(obj, observed)
+    deletions = _stop_server_and_clients(obj, observed)
     if recorded_outcome(before):
-        return JobPlan(left, _until_expired(obj, now))
+        return JobPlan(deletions, _until_expired(obj, now))
     if mismatch:
         waits = Condition(reasons.PROGRESSING, "False", reason, mismatch)
         conditions = merge(before.get("conditions") or (), [waits, refused], generation, now)
@@ -268,26 +268,24 @@ def _invalid(
         "conditions": merge(before.get("conditions") or (), failed, generation, now),
         "completionTime": timestamp(now),
     }
-    return JobPlan((*left, *_status_actions(obj, after)), _until_expired({**obj, "status": after}, now))
+    return JobPlan((*deletions, *_status_actions(obj, after)), _until_expired({**obj, "status": after}, now))
 
 
-def _without_a_manifest(obj: Object, observed: Observed) -> tuple[Action, ...]:
+def _stop_server_and_clients(obj: Object, observed: Observed) -> tuple[Action, ...]:
     """Stops what still runs of a job that has neither a valid spec nor an earlier one."""
     meta = obj["metadata"]
     name = names.server(meta["name"])
-    runs = observed.objects.get(("StatefulSet", meta["namespace"], name))
-    clients = (client["metadata"] for client in observed.clients.values())
-    return (
-        *(
-            [Delete("StatefulSet", meta["namespace"], name, runs["metadata"]["uid"])]
-            if runs and not is_terminating(runs["metadata"])
-            else ()
-        ),
-        *(Delete("FederatedClient", c["namespace"], c["name"], c["uid"]) for c in clients if not is_terminating(c)),
-    )
+    stateful_set = observed.objects.get(("StatefulSet", meta["namespace"], name))
+    deletions = []
+    if stateful_set and not is_terminating(stateful_set["metadata"]):
+        deletions.append(Delete("StatefulSet", meta["namespace"], name, stateful_set["metadata"]["uid"]))
+    for client in (client["metadata"] for client in observed.clients.values()):
+        if not is_terminating(client):
+            deletions.append(Delete("FederatedClient", client["namespace"], client["name"], client["uid"]))
+    return tuple(deletions)
 
 
-def _config_unchanged(parsed: FederatedJob, running: Object | None) -> None:
+def _check_config_unchanged(parsed: FederatedJob, running: Object | None) -> None:
     """Checks the immutable fields that a rule of the CustomResourceDefinition cannot cover. Raises JobError."""
     if running is None:
         return
@@ -306,13 +304,13 @@ def _waiting_status(obj: Object, parsed: FederatedJob, reason: str, message: str
     before = obj.get("status") or {}
     generation = obj["metadata"]["generation"]
     if parsed.spec.suspend:
-        said = [
+        current = [
             Condition(reasons.PROGRESSING, "False", reasons.SUSPENDED, message),
             Condition(reasons.SUSPENDED, "True", reasons.SUSPENDED, "spec.suspend is set"),
         ]
     else:
-        said = [Condition(reasons.PROGRESSING, "True", reason, message)]
-    conditions = merge(before.get("conditions") or (), said, generation, now)
+        current = [Condition(reasons.PROGRESSING, "True", reason, message)]
+    conditions = merge(before.get("conditions") or (), current, generation, now)
     # No startTime is added, because the deadline does not run yet.
     return {**before, "observedGeneration": generation, "conditions": conditions}
 
@@ -389,7 +387,7 @@ def _status_actions(obj: Object, after: dict[str, Any]) -> list[Action]:
     return [SetStatus(after), *(status.announcements(before, after) if "conditions" in after else ())]
 
 
-def _again(view: JobView) -> float:
+def _seconds_until_next_reconcile(view: JobView) -> float:
     """Returns the seconds after which time alone may change something."""
     stage = view.stage
     now = view.now

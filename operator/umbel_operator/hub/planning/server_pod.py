@@ -59,14 +59,17 @@ def count_config_failures(before: ConfigFailures, pod: Object | None) -> ConfigF
     if number is None:
         return before
     uid = pod["metadata"]["uid"]
-    found = before if before.pod == uid else ConfigFailures(0, uid)
-    for offset, end in reversed(list(enumerate(_terminations(container)))):
-        this = number - offset
-        if this <= found.number:
+    failures = before if before.pod == uid else ConfigFailures(0, uid)
+    # The pod lists the latest exit first, and they have to be counted in their order.
+    for exits_ago, end in reversed(list(enumerate(_terminations(container)))):
+        exit_number = number - exits_ago
+        if exit_number <= failures.number:  # counted already
             continue
-        in_a_row = found.count if this == found.number + 1 and not _ran_steadily(end) else 0
-        found = ConfigFailures(in_a_row + 1 if end.get("exitCode") == exit_codes.MISCONFIGURED else 0, uid, this)
-    return found
+        continues_streak = exit_number == failures.number + 1 and not _ran_steadily(end)
+        streak = failures.count if continues_streak else 0
+        is_misconfigured = end.get("exitCode") == exit_codes.MISCONFIGURED
+        failures = ConfigFailures(streak + 1 if is_misconfigured else 0, uid, exit_number)
+    return failures
 
 
 def _ran_steadily(end: Object) -> bool:
@@ -95,6 +98,7 @@ def pod_state(pod: Object | None, config_failures: int = 0, refused: str = "") -
     container = _container(pod)
     ends = list(_terminations(container))
     fault = _fault(container, ends, config_failures)
+    # An image that is too old will not get better, so its first exit counts as if all tries were used up.
     mismatch = image_too_old(_fault(container, ends, TRIES) or "")
     if mismatch:
         return PodState(reasons.VERSION_MISMATCH, mismatch)
@@ -146,8 +150,8 @@ def is_unschedulable(pod: Object | None) -> bool:
 def may_be_lost(pod: Object) -> bool:
     """Whether the pod may be on a node that does not answer any more."""
     ready = find((pod.get("status") or {}).get("conditions"), "Ready")
-    ill = "deletionTimestamp" in pod["metadata"] or ready.get("status") != "True"
-    return ill and bool(pod["spec"].get("nodeName"))
+    is_unwell = "deletionTimestamp" in pod["metadata"] or ready.get("status") != "True"
+    return is_unwell and bool(pod["spec"].get("nodeName"))
 
 
 def _container(pod: Object | None) -> Object:
@@ -195,9 +199,8 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         return "CrashLoopBackOff", f"the server ended with status {last.get('exitCode')} and is started again"
     scheduled = find(status.get("conditions"), "PodScheduled")
     if scheduled.get("status") == "False":
-        return str(
-            scheduled.get("reason") or "Unschedulable"
-        ), "no node takes the server's pod, or its volume is not bound"
+        reason = str(scheduled.get("reason") or "Unschedulable")
+        return reason, "no node takes the server's pod, or its volume is not bound"
     if "running" in state:
         return "Starting", "its process is starting"
     return "Pending", "its pod is being started; if this lasts, `kubectl describe pod` shows what it waits for"

@@ -39,14 +39,16 @@ def rows(view: JobView) -> list[dict[str, str]]:
     before = {row["name"]: row for row in (status.get("silos") or {}).get("rows") or ()}
     answer = view.observed.server.status
     listed = [silo.participant.name for silo in view.silos]
-    told = silo_rows.from_status(answer or {}, listed)
-    ended = "completionTime" in status
-    return [
-        _final(silo, said, before[said.name])
-        if ended and said.name in before
-        else _current(view, silo, said if answer else _remembered(view, before.get(said.name, {"name": said.name})))
-        for silo, said in zip(view.silos, told, strict=True)
-    ]
+    table = []
+    for silo, server_row in zip(view.silos, silo_rows.from_status(answer or {}, listed), strict=True):
+        name = server_row.name
+        if "completionTime" in status and name in before:
+            table.append(_final(silo, server_row, before[name]))
+        elif answer:
+            table.append(_current(view, silo, server_row))
+        else:
+            table.append(_current(view, silo, _remembered(view, before.get(name, {"name": name}))))
+    return table
 
 
 def _remembered(view: JobView, row: Object) -> SiloRow:
@@ -64,8 +66,9 @@ def _remembered(view: JobView, row: Object) -> SiloRow:
     return replace(last, state=state, reason="")
 
 
-def _current(view: JobView, silo: SiloStatus, said: SiloRow) -> dict[str, str]:
-    row = replace(said, state=_state(view, silo, said), reason="")
+def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, str]:
+    """Adds what the silo's agent reports to what the server knows."""
+    row = replace(server_row, state=_state(view, silo, server_row), reason="")
     if row.state == silo_rows.DENIED and silo.reason != "Denied":
         row = replace(row, failure=failure.POLICY, exception="")
     elif silo.failure is not None and not row.failure and row.rounds != silo_rows.ALL:  # else it has recovered
@@ -77,13 +80,14 @@ def _current(view: JobView, silo: SiloStatus, said: SiloRow) -> dict[str, str]:
     return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if explains else {})
 
 
-def _final(silo: SiloStatus, said: SiloRow, row: Object) -> dict[str, str]:
+def _final(silo: SiloStatus, server_row: SiloRow, row: Object) -> dict[str, str]:
     """After the job's end a row only gains what was reported late."""
-    late: dict[str, Any] = {"rounds": said.rounds} if said.rounds else {}
-    if row.get("rounds", said.rounds) != silo_rows.ALL and "failure" not in row:
-        found = silo.failure
-        if found is not None:
-            late |= {"failure": found.reason} | ({"exception": found.exception} if found.exception else {})
+    late: dict[str, Any] = {"rounds": server_row.rounds} if server_row.rounds else {}
+    has_missed_rounds = row.get("rounds", server_row.rounds) != silo_rows.ALL
+    if has_missed_rounds and "failure" not in row and silo.failure is not None:
+        late["failure"] = silo.failure.reason
+        if silo.failure.exception:
+            late["exception"] = silo.failure.exception
     return {**late, **row}
 
 
@@ -91,7 +95,7 @@ def has_denied(silo: SiloStatus) -> bool:
     return not silo.member and silo.reason not in (*reasons.UNAPPROVED, *UNREPORTED, *silo_rows.MISTAKES)
 
 
-def _state(view: JobView, silo: SiloStatus, said: SiloRow) -> str:
+def _state(view: JobView, silo: SiloStatus, server_row: SiloRow) -> str:
     name = silo.participant.name
     turn = view.admission.turn if view.admission else None
     if silo.reason in reasons.UNAPPROVED:
@@ -100,7 +104,8 @@ def _state(view: JobView, silo: SiloStatus, said: SiloRow) -> str:
         return silo_rows.SUSPENDED
     if not silo.member:
         return silo_rows.DENIED if has_denied(silo) else silo_rows.UNKNOWN
-    if said.state not in (silo_rows.CONNECTED, silo_rows.ENDED) or said.rounds == silo_rows.NONE:
+    # If the server has not seen the silo at work, its agent may know why.
+    if server_row.state not in (silo_rows.CONNECTED, silo_rows.ENDED) or server_row.rounds == silo_rows.NONE:
         if silo.reason == reasons.WAITING_FOR_TURN or silo.reason in reasons.QUEUED or (turn and name in turn.busy):
             return silo_rows.WAITING_FOR_TURN
         if silo.reason in UNREPORTED:
@@ -109,7 +114,7 @@ def _state(view: JobView, silo: SiloStatus, said: SiloRow) -> str:
         return silo_rows.ENDED
     if view.stage.clients == "Suspended":
         return silo_rows.APPROVED
-    return said.state if silo.ready or said.state != silo_rows.UNKNOWN else silo_rows.STARTING
+    return server_row.state if silo.ready or server_row.state != silo_rows.UNKNOWN else silo_rows.STARTING
 
 
 def conditions(table: Iterable[Object], before: Object) -> Iterator[Condition]:

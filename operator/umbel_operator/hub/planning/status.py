@@ -30,7 +30,7 @@ from umbel_operator.hub.silos.participants import SiloStatus, named, reasons_in,
 from umbel_operator.hub.silos.waiting import causes
 from umbel_operator.hub.view import JobView
 
-KEPT = 20  # rounds in the history
+HISTORY_ROUNDS = 20
 COMMITTED = "Committed"  # as in the server's records
 ANNOUNCED = (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY)
 # The reasons for which a silo of a healthy job is not ready.
@@ -59,7 +59,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     answer = server.status or {}
     initial = answer.get("initial") or {}
     rows = silo_table.rows(view)
-    conditions = [*_conditions(view, pod, waiting, before), *_blocked(view)]
+    conditions = [*_conditions(view, pod, waiting, before), *_outside_interference(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
     conditions += _edits_without_effect(view)
     round_ = _round(job, answer, before.get("round") or {}, ended="completionTime" in before)
@@ -73,7 +73,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     if stage.outcome is not None:
         status["completionTime"] = timestamp(stage.outcome.at)
     for name, value in (
-        ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
+        ("history", [_record(entry) for entry in answer.get("history", [])[-HISTORY_ROUNDS:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
         ("initialMetrics", _metrics({"evaluate": initial.get("evaluate", {})}) or before.get("initialMetrics")),
         ("gains", answer.get("gains") or before.get("gains")),
@@ -151,7 +151,7 @@ def _not_ready(view: JobView) -> dict[str, int]:
     return causes(waited_for if view.stage.waits else view.silos, busy)
 
 
-def _blocked(view: JobView) -> Iterable[Condition]:
+def _outside_interference(view: JobView) -> Iterable[Condition]:
     """Reports what others have done to the objects of a running job, and what the hub cannot mend. A job that had not
     begun fails if its names are taken."""
     if view.stage.outcome is not None:
@@ -174,9 +174,9 @@ def _blocked(view: JobView) -> Iterable[Condition]:
 def announcements(before: Object, after: Object) -> list[RecordEvent]:
     """Returns an Event for each condition that has changed, for each new warning, and if finished rounds were lost."""
     events = []
-    had, has = ((status.get("round") or {}).get("number", 0) for status in (before, after))
-    if has < had:
-        lost = f"{had} rounds had been committed, and the server has {has}: its volume was replaced"
+    rounds_before, rounds_now = ((status.get("round") or {}).get("number", 0) for status in (before, after))
+    if rounds_now < rounds_before:
+        lost = f"{rounds_before} rounds had been committed, and the server has {rounds_now}: its volume was replaced"
         events.append(RecordEvent("Warning", reasons.PROGRESS_LOST, lost))
     old = before.get("conditions")
     for condition in after["conditions"]:
@@ -373,14 +373,14 @@ def _silos(
     return {"ready": ready, "total": total, "summary": f"{ready}/{total}"} | ({"rows": rows} if rows else {})
 
 
-def _privacy(view: JobView, said: Mapping[str, Any]) -> dict[str, Any]:
-    """``said``: what the server has reported last. A silo that has not said that it pins its peers trusts the hub."""
-    found = {name: said[name] for name in PRIVACY if said.get(name) not in (None, "")}
+def _privacy(view: JobView, reported: Mapping[str, Any]) -> dict[str, Any]:
+    """``reported``: the server's last values. A silo that has not said that it pins its peers trusts the hub."""
+    privacy = {name: reported[name] for name in PRIVACY if reported.get(name) not in (None, "")}
     if view.job.spec.privacy.secure_aggregation is not None:
         clients = [view.observed.clients.get(view.client(silo.participant.name)) or {} for silo in view.silos]
         pinned = all(is_true((client.get("status") or {}).get("conditions"), "PeersPinned") for client in clients)
-        found["peers"] = "Pinned" if pinned else "Hub"
-    return found
+        privacy["peers"] = "Pinned" if pinned else "Hub"
+    return privacy
 
 
 def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, Any], *, ended: bool) -> dict[str, Any]:
@@ -408,7 +408,7 @@ def _committed(answer: Mapping[str, Any], otherwise: int) -> int:
 
 def _record(entry: Mapping[str, Any]) -> dict[str, Any]:
     members = ("invited", "full", "partial", "declined", "timedOut", "lost", "rejected")
-    kept = {
+    fields = {
         "round": entry["round"],
         "attempt": entry["attempt"],
         "outcome": entry["outcome"],
@@ -425,7 +425,7 @@ def _record(entry: Mapping[str, Any]) -> dict[str, Any]:
         "bytesUp": entry["bytesUp"],
         "bytesDown": entry["bytesDown"],
     }
-    return {name: value for name, value in kept.items() if value not in (None, "", {}, [])}
+    return {name: value for name, value in fields.items() if value not in (None, "", {}, [])}
 
 
 def _clipped(phases: Mapping[str, Mapping[str, int]]) -> dict[str, int]:
@@ -451,7 +451,7 @@ def released_model(obj: Object, job: FederatedJob, server: ServerAnswer, stage: 
     if not model or model["round"] != _committed(answer, model["round"]):
         return (obj.get("status") or {}).get("model") or {}  # the model's round is not released yet
     meta = obj["metadata"]
-    found = {
+    location = {
         "round": model["round"],
         "digest": model["digest"],
         "volume": names.model_volume(meta["name"], names.job_uid(obj)),
@@ -459,7 +459,7 @@ def released_model(obj: Object, job: FederatedJob, server: ServerAnswer, stage: 
     }
     best = model.get("best")
     if best:
-        found["best"] = {**best, "path": best["path"].removeprefix("/state/")}
+        location["best"] = {**best, "path": best["path"].removeprefix("/state/")}
     if (answer.get("output") or {}).get("written"):
-        found["uri"] = job.spec.model.output.uri
-    return found
+        location["uri"] = job.spec.model.output.uri
+    return location

@@ -60,7 +60,7 @@ class Turn:
     busy: frozenset[str] = frozenset()  # the silos for which it waits
     stepped_back: float | None = None  # when it last let other jobs go first
     yielded_to: frozenset[str] = frozenset()  # the uids of those jobs
-    patience: float = STALL_SECONDS  # how long it may stay below its quorum
+    stall_seconds: float = STALL_SECONDS  # how long it may stay below its quorum
     until: float | None = None  # when time alone may change something
 
     @property
@@ -93,6 +93,7 @@ class JobQueue:
 def next_turn(request: Request, queue: JobQueue, now: float) -> Turn:
     """Returns the job's position, given that of all others."""
     before = queue.turns.get(request.uid) or Turn(request, "Admitted" if request.admitted else "Waiting")
+    # A silo that cannot see its cluster now is taken to lack what it has lacked before.
     last_known = {silo: names for silo, names in before.request.lacks.items() if silo in request.unclear}
     if last_known:
         request = replace(request, lacks={**last_known, **request.lacks})
@@ -128,7 +129,7 @@ def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     if blocked and not request.begun:  # a job that was admitted at the same time has taken the room
         return _before_admission(replace(turn, stage="Waiting"), queue, now)
     # Stepping back stops the job's clients, which may train on through an outage of their links or of their server.
-    until = since + max(turn.patience, request.patience if request.begun else 0.0)
+    until = since + max(turn.stall_seconds, request.patience if request.begun else 0.0)
     if now < until:
         return replace(turn, since=since, until=until)
     waiting = frozenset(other.request.uid for other in queue.others(turn) if _waits_for(other, turn))
@@ -136,8 +137,8 @@ def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
         return replace(turn, since=since)
     if waiting:
         # The time doubles with each turn, so that clients which are slow to load their data finish in the end.
-        patience = 2 * turn.patience if request.loading else turn.patience
-        turn = replace(turn, stepped_back=now, yielded_to=waiting, patience=patience)
+        stall_seconds = 2 * turn.stall_seconds if request.loading else turn.stall_seconds
+        turn = replace(turn, stepped_back=now, yielded_to=waiting, stall_seconds=stall_seconds)
     return replace(turn, stage="Waiting", since=None, until=now)
 
 
@@ -167,12 +168,12 @@ def _blocked(turn: Turn, queue: JobQueue, now: float) -> Turn | None:
         return None
     # A job that only tries must not send an admitted one back, or the two would take turns without ever training.
     rivals = [other for other in queue.others(turn) if other.stage == "Admitted" or turn.stage != "Admitted"]
-    held = {silo for silo in lacks if any(_holds(other, silo) for other in rivals)}
-    vacated = {silo for silo in lacks.keys() - held if _was_just_vacated(silo, queue, now)}
-    if not held and not vacated:
+    occupied = {silo for silo in lacks if any(_holds(other, silo) for other in rivals)}
+    vacated = {silo for silo in lacks.keys() - occupied if _was_just_vacated(silo, queue, now)}
+    if not occupied and not vacated:
         return None
     until = min((queue.vacated[silo] + LEAVE_SECONDS for silo in vacated), default=None)
-    return replace(turn, stage="Blocked", since=None, busy=frozenset(held | vacated), until=until)
+    return replace(turn, stage="Blocked", since=None, busy=frozenset(occupied | vacated), until=until)
 
 
 def _holds(turn: Turn, silo: str) -> bool:
