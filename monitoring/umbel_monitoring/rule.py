@@ -56,7 +56,7 @@ def defaults(groups: Sequence[Group]) -> dict[str, Any]:
 
 
 def rules(
-    groups: Sequence[Group], values: Mapping[str, Parameters], runbooks: str, namespace: str = "default"
+    groups: Sequence[Group], values: Mapping[str, Parameters], runbooks: str, namespace: str = "umbel-system"
 ) -> dict[str, Any]:
     """Returns the enabled alerts in the format of a Prometheus rule file. ``namespace``: that of the Helm release."""
     found = []

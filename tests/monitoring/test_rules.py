@@ -68,7 +68,7 @@ def expected(scenario: Scenario) -> list[dict[str, Any]]:
     summary = LABEL.sub(lambda match: scenario.labels[match[1]], alert.summary)
     return [
         {
-            "exp_labels": {**scenario.labels, "severity": alert.severity, "namespace": "default"},
+            "exp_labels": {**scenario.labels, "severity": alert.severity, "namespace": "umbel-system"},
             "exp_annotations": {
                 "summary": summary,
                 "description": scenario.says,
@@ -186,7 +186,7 @@ def test_text_in_the_values_stays_text(given: str, address: str, tmp_path: Path)
     found = {entry["alert"]: entry for group in made["groups"] for entry in group["rules"]}
     assert found.keys() == HUB_ALERTS
     assert found["UmbelJobFailed"]["annotations"]["runbook_url"] == address
-    assert found["UmbelJobFailed"]["labels"] == {"severity": "1", "namespace": "default"}
+    assert found["UmbelJobFailed"]["labels"] == {"severity": "1", "namespace": "umbel-system"}
 
 
 def test_thresholds_and_durations_are_values() -> None:

@@ -142,8 +142,12 @@ def test_the_status_is_kept_while_the_server_does_not_answer() -> None:
     world.settle()
     before = world.status
     world.server = None
+    world.silent_since = world.now
     world.settle()
-    assert world.said("ServerReady")[0] == "False"
+    assert world.status == before, "one missed answer changes nothing"
+    world.now += world.plan().again
+    world.settle()
+    assert world.said("ServerReady") == ("False", "ServerNotAnswering")
     assert {name: world.status[name] for name in ("round", "history", "model")} == {
         name: before[name] for name in ("round", "history", "model")
     }
