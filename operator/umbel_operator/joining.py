@@ -129,7 +129,7 @@ def agent_id(trust_domain: str, silo: str) -> str:
 
 def hashed(token: str) -> str:
     """Returns the hash that the hub stores. A token has 128 random bits, so it cannot be guessed from its hash."""
-    return hashlib.sha256(token.encode()).hexdigest()
+    return hashlib.sha256(token.encode(errors="surrogatepass")).hexdigest()  # JSON allows half a surrogate pair
 
 
 def request(key: ec.EllipticCurvePrivateKey, trust_domain: str, silo: str) -> str:

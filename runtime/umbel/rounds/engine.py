@@ -143,6 +143,9 @@ class Engine:
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)
 
+    def is_connected(self, silo: str) -> bool:
+        return self._state.membership.is_connected(silo)
+
     def is_member(self, silo: str) -> bool:
         """False for every silo until the list of members is known."""
         return self._state.membership.is_member(silo)

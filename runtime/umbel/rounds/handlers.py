@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import judging, reasons, scripts, transitions
+from umbel.rounds import budget, judging, reasons, scripts, transitions
 from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
@@ -104,6 +104,7 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
     if replaced == event.session:  # the silo has a newer session already
         return
+    budget.note_client(state, event.silo, repeats_for_free=event.repeats_for_free)
     if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
     # A member that still owes a result gets its task again, since it may have lost it with its session.
@@ -214,7 +215,9 @@ def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
     if answer is not None:
         state.actions.append(do.Reject(event.silo, *answer))
         return
-    evaluation.count(event.silo, event.metrics)
+    # Which members have a metric has no noise, so it must not decide on the best model or on an early stop.
+    protects_members = state.settings.noise is not None and not state.settings.noise.in_silos
+    evaluation.count(event.silo, {} if protects_members else event.metrics)
     if event.silo in evaluation.test_silos:  # any other silo may evaluate well, and still crash in each training
         state.membership.note_result(event.silo)
     state.actions.append(do.CountEvaluation(event.silo, event.round))

@@ -33,6 +33,7 @@ class RoundSettings:
         self._selects_by_metric = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
         self.max_participations = self.noise.bound if self.noise else None
+        self.training_is_spent = False  # the privacy budget ends the job with the current model
         self.has_script = bool(spec.app.script)
         self._spec = spec
         self._saved = saved
@@ -78,7 +79,7 @@ class RoundSettings:
 
     def is_result(self, version: int) -> bool:
         """Whether this version is the last one, or a candidate."""
-        return version >= self.total or self.is_candidate(version)
+        return version >= self.total or self.training_is_spent or self.is_candidate(version)
 
     def _read_editable_values(self) -> None:
         """Set the values that may be edited. No edit, not even a stored one, goes below the least quorum."""

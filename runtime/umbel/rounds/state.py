@@ -75,6 +75,7 @@ class State:
         self.preflight = PreflightChanged(frozenset(), {})
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
+        self.paying_for_repeats: set[str] = set()  # silos with older clients; see `umbel.rounds.budget`
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited

@@ -157,7 +157,8 @@ class Publication:
             self._between.down += traffic.down
             self._stored = self._shown.after(record)
             return
-        if record.examples is not None:
+        # How well updates compress depends on their values, which have no noise yet if the server adds it.
+        if record.examples is not None and self._privacy.get("unit") != "Member":
             traffic.count_compression()
         record.bytes_up = traffic.up + self._between.up
         record.bytes_down = traffic.down + self._between.down
