@@ -7,10 +7,11 @@ and divides by a fixed number. Under DP-SGD the silos add the noise. In both cas
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
+from typing import NamedTuple
 
 import numpy as np
 
@@ -22,6 +23,8 @@ from umbel.job import FederatedJob
 from umbel.privacy import counts
 from umbel.privacy.noise import NOISE, Noise, Range
 from umbel.tensors.layout import Layout
+
+COUNT_WEIGHT = math.sqrt(3) / 2  # see `NoisedReleaser._estimate_reporters`
 
 
 def releaser_of(job: FederatedJob, noise: Noise | None = None) -> Releaser:
@@ -97,9 +100,16 @@ class NoisedMeans:
     def mean(self, index: int, start: int, stop: int) -> Floats:
         # The noise is calibrated for the sum. All members have the same weight, so that is the mean times their number.
         total = self.sums.mean(index, start, stop) * self.sums.members
-        total += deviation(self.noise) * self.noise.normal(stop - start, "update", self.round, index, start)
+        total = self.noise.add_to(total, deviation(self.noise), "update", self.round, index, start)
         total /= self.divisor
         return total
+
+
+class _Estimate(NamedTuple):
+    """A noisy value, and the standard deviation of its noise."""
+
+    value: float
+    deviation: float
 
 
 class NoisedReleaser(Releaser):
@@ -121,37 +131,66 @@ class NoisedReleaser(Releaser):
         return Reducer({name: (-math.inf, math.inf) for metric in self._sigmas for name in counts.names_of(metric)})
 
     def release(self, phase: str, version: int, reducer: Reducer) -> ReleasedMetrics:
-        proportions = {}
-        if not self._protects_members:
+        if isinstance(reducer, _EqualWeights):
+            # The budget covers no metric of a training.
+            allowed = super().release(phase, version, replace(reducer, sums={}) if phase == "train" else reducer)
+            estimates = {name: self._estimate_member_mean(reducer, name, phase, version) for name in allowed.values}
+        else:
             proportions = _pool_proportions(self._sigmas, reducer)
             reducer = _replace_counts_by_metrics(proportions, reducer, self._ranges)
-        # The usual thresholds decide which metrics may be released at all.
-        released = super().release(phase, version, reducer)
+            allowed = super().release(phase, version, reducer)
+            estimates = {
+                name: self._estimate_from_counts(reducer.sums[name], name, value, proportions[name])
+                for name, value in allowed.values.items()
+            }
         values = {}
         deviations = {}
-        for name in released.values:
-            metric = reducer.sums[name]
-            if metric.cells:  # the counts of a pooled metric have no noise
-                continue
-            sigma = self._sigmas[name]
-            (low, high) = self._ranges[name]
-            if isinstance(reducer, _EqualWeights):
-                noise = sigma * float(self._noise.normal(1, phase, version, name)[0])
-                value = (float(reducer.totals[name]) + noise) / metric.members
-                deviations[name] = sigma / metric.members
-            else:
-                # Each silo has added its own noise to each count, so the variances add up.
-                proportion_sigma = sigma * math.sqrt(metric.members) / metric.examples
-                if counts.is_only_noise(name, proportions[name], proportion_sigma):
-                    continue
-                value = released.values[name]
-                deviations[name] = (high - low) * counts.deviation_of(name, proportions[name], proportion_sigma)
-            values[name] = min(max(value, low), high)
+        for name, estimate in estimates.items():
+            if estimate is not None:
+                low, high = self._ranges[name]
+                values[name] = min(max(estimate.value, low), high)
+                deviations[name] = estimate.deviation
         # How many values were not finite or not declared depends on the data, and has no noise.
         withheld = {
-            reason: count for reason, count in released.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
+            reason: count for reason, count in allowed.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
         }
-        return ReleasedMetrics(values, released.examples, withheld, noise=deviations)
+        return ReleasedMetrics(values, allowed.examples, withheld, noise=deviations)
+
+    def _estimate_from_counts(self, metric: MetricTotal, name: str, value: float, shares: Floats) -> _Estimate | None:
+        # Each silo has added its own noise to each count, so the variances add up.
+        share_sigma = self._sigmas[name] * math.sqrt(metric.members) / metric.examples
+        if counts.is_only_noise(name, shares, share_sigma):
+            return None
+        low, high = self._ranges[name]
+        sigma = (high - low) * counts.deviation_of(name, shares, share_sigma)
+        return _Estimate(value, sigma) if math.isfinite(sigma) else None
+
+    def _estimate_member_mean(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _Estimate | None:
+        """Returns the noisy mean over the members that have the metric; None if too few seem to have it."""
+        sigma = self._sigmas[name]
+        total = self._noise.add_to(np.array([float(sums.totals[name])]), sigma, phase, version, name).item()
+        reporters = self._estimate_reporters(sums, name, phase, version)
+        if reporters is None:
+            return None
+        # Each of the others has added the middle of the range, which is taken out again.
+        middle = sum(self._ranges[name]) / 2
+        mean = (total - (sums.members - reporters.value) * middle) / reporters.value
+        return _Estimate(mean, math.hypot(sigma, (mean - middle) * reporters.deviation) / reporters.value)
+
+    def _estimate_reporters(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _Estimate | None:
+        """Returns how many members have the metric, from a count with noise; None if they are too few.
+
+        That count costs no budget. The sum's noise covers a member that moves it by the whole range. One that gains or
+        loses the metric moves it by half the range at most, which leaves √3/2 of the range for the count.
+        """
+        low, high = self._ranges[name]
+        sigma = self._sigmas[name] / (COUNT_WEIGHT * (high - low)) if high > low else math.inf
+        exact = np.array([float(sums.reporters[name])])
+        count = self._noise.add_to(exact, sigma, phase, version, name, "reporters").item()
+        # Usually all members have it, and then a noisy divisor would only make the mean worse.
+        if count >= sums.members - 1 - 4 * sigma:
+            return _Estimate(sums.members, 0.0)
+        return _Estimate(count, sigma) if count >= max(3 * sigma, self._floors.min_cohort) else None
 
 
 def _pool_proportions(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
@@ -185,16 +224,15 @@ class _EqualWeights(Reducer):
     at most the metric's range, however many examples it has."""
 
     totals: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
+    reporters: Counter[str] = field(default_factory=Counter)  # the members that have returned each metric
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
         """A pooled metric, such as an AUC, counts with its value on the member's own data."""
-        # NaN counts as the middle of the range. If it were left out, the divisor would depend on the member's data.
-        plain = {
-            name: sum(self.ranges[name]) / 2 if math.isnan(value) else float(value)
-            for name, value in values.items()
-            if name in self.ranges
-        }
-        super().add(examples, plain)
-        for name, value in plain.items():
-            low, high = self.ranges[name]
-            self.totals[name] += Fraction(min(max(value, low), high))
+        clipped = {}
+        for name, (low, high) in self.ranges.items():
+            # A missing value or a NaN counts as the middle, so that no threshold depends on the member's data.
+            value = float(values.get(name, math.nan))
+            clipped[name] = (low + high) / 2 if math.isnan(value) else min(max(value, low), high)
+            self.totals[name] += Fraction(clipped[name])
+            self.reporters[name] += name in values
+        super().add(examples, clipped)

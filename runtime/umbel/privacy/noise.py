@@ -21,8 +21,18 @@ from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
 NOISE = "spec.privacy.differentialPrivacy"  # the field, for messages
 MAX_PARTICIPATIONS = f"{NOISE}.maxParticipations"
+GRID_BITS = 12
 
 Range = tuple[float, float]
+
+
+def grid_step(deviation: float) -> float:
+    """Returns the power of two to whose multiples a noisy sum is rounded: 2⁻¹² to 2⁻¹¹ of the noise's deviation.
+
+    Unrounded, its last digits would tell of the exact sum. Noise that is added to 0 keeps all its digits, while noise
+    that nearly cancels a 1 has none below 2⁻⁵³.
+    """
+    return math.ldexp(1.0, math.frexp(deviation)[1] - GRID_BITS)
 
 
 @dataclass(frozen=True)
@@ -72,6 +82,14 @@ class Noise:
             return {}
         multiplier = self.terms.allowance.part(self.terms.plan.evaluation / len(sensitivities)).noise_multiplier
         return {name: multiplier * sensitivity for name, sensitivity in sensitivities.items()}
+
+    def add_to(self, sums: NDArray[np.float64], deviation: float, *stream: object) -> NDArray[np.float64]:
+        """Returns exact sums with noise, as they may be released. ``stream``: see `normal`."""
+        noisy = sums + deviation * self.normal(len(sums), *stream)
+        if self.seed is not None:  # a simulation has nothing to hide
+            return noisy
+        step = grid_step(deviation)
+        return np.rint(noisy / step) * step
 
     def normal(self, count: int, *stream: object) -> NDArray[np.float64]:
         """Returns standard normal values. ``stream``: labels, such as the round, that seed a simulation's draw."""

@@ -11,7 +11,6 @@ accountant is checked too: without secret noise and a secret batch it gives a wa
 from __future__ import annotations
 
 import logging
-import math
 import sys
 from collections.abc import Callable, Sequence
 from types import ModuleType
@@ -97,11 +96,11 @@ class _SecretTorch:
         return getattr(sys.modules["torch"], name)
 
     def normal(self, mean: float, std: float, size: Sequence[int], *, generator: Any = None, **options: Any) -> Any:
-        from umbel.privacy import randomness  # clients without Opacus do not import cryptography
+        from umbel.privacy.torch_noise import secret_normal  # clients without Opacus do not import cryptography
 
         self.noised = True
-        noise = self.from_numpy(randomness.normal(math.prod(size))).mul_(float(std)).add_(mean).reshape(size)
-        return noise.to(**{"dtype": self.get_default_dtype(), **options})
+        template = self.empty(0, **options)  # has torch's default for a dtype or device that is not given
+        return secret_normal(size, float(std), template.dtype, template.device).add_(mean)
 
     def rand(self, count: int, *, generator: Any = None) -> Any:
         from umbel.privacy import randomness

@@ -7,21 +7,35 @@ its CPU generator uses 32 bits of a seed, and these can be tried out.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 
 import numpy as np
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext, algorithms, modes
 from numpy.typing import NDArray
 
 BLOCK = 1 << 15  # values at a time, so that the temporary arrays stay in the cache
 
 
-def uniform(count: int) -> NDArray[np.float64]:
-    """Returns values in [0, 1) with 53 random bits each, from AES-256-CTR.
+def _open_keystream() -> CipherContext:
+    """Returns AES-256-CTR under a new key from the operating system. Each draw has its own, so there is no state that a
+    fork or a checkpoint could copy."""
+    return Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16))).encryptor()
 
-    Each call takes a new key from the operating system. So there is no state that a fork or a checkpoint could copy.
-    """
-    stream = Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16))).encryptor()
-    words = np.frombuffer(stream.update(bytes(8 * count)), np.uint64)
+
+def draw_words(count: int, block_size: int) -> Iterator[NDArray[np.int64]]:
+    """Yields ``count`` random 64-bit integers in blocks. Each block overwrites the one before."""
+    keystream = _open_keystream()
+    zeros = memoryview(bytes(8 * min(count, block_size)))
+    words = np.empty(min(count, block_size) + 2, np.int64)  # `update_into` asks for 16 spare bytes
+    for start in range(0, count, block_size):
+        size = min(block_size, count - start)
+        keystream.update_into(zeros[: 8 * size], words.view(np.uint8).data)
+        yield words[:size]
+
+
+def uniform(count: int) -> NDArray[np.float64]:
+    """Returns values in [0, 1) with 53 random bits each."""
+    words = np.frombuffer(_open_keystream().update(bytes(8 * count)), np.uint64)
     return (words >> np.uint64(11)).astype(np.float64) * 2.0**-53
 
 

@@ -93,10 +93,13 @@ class NoiseTerms:
         """Returns the ε of so many attempts. Silos sample their batches differently, so under DP-SGD only the cost at
         the allowance's own order is known."""
         plan = self.plan
+        if self.in_silos:  # a silo does no more new work than is planned, however often the server asks
+            trainings = min(trainings, plan.trainings)
+            evaluations = min(evaluations, plan.evaluations)
         used = self.allowance.part(trainings * plan.training + evaluations * plan.evaluation)
         if self.unit == "Member":
             return gaussian_epsilon(used.precision, self.delta)
-        return epsilon_at(used.order, used.cost, self.delta)
+        return min(epsilon_at(used.order, used.cost, self.delta), self.epsilon)  # rounding could exceed it
 
 
 @dataclass(frozen=True)

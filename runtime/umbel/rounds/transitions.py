@@ -16,7 +16,7 @@ from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.rounds import actions as do
-from umbel.rounds import judging, preflight, reasons, scripts
+from umbel.rounds import budget, judging, preflight, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
@@ -117,13 +117,13 @@ def _step_gathering(state: State) -> bool:
         return _open_round(state)
     committed = state.saved.committed
     if committed < settings.total:
-        if not settings.may_train:
-            state.end = _end_for_spent_budget(state)
-        elif state.membership.is_exhausted(settings.quorum):
+        if not budget.may_train(state):
+            return _wind_up_spent_job(state)
+        if state.membership.is_exhausted(settings.quorum):
             state.end = _end_for_exhausted_pool(state)
         return state.end is not None or _open_round(state)
     # All rounds are done. The last model lacks its evaluation if the total was lowered, or is 0.
-    if settings.may_evaluate and state.saved.evaluated < committed:
+    if budget.may_evaluate(state) and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
     end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed")
     if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
@@ -144,6 +144,16 @@ def _check_test_silo_sizes(state: State) -> do.Finish | None:
         if silo in examples and examples[silo] < min_examples:
             return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(silo, min_examples))
     return None
+
+
+def _wind_up_spent_job(state: State) -> bool:
+    """Ends a job that may not train any more. It first evaluates its last model, if the budget for that is left."""
+    saved = state.saved
+    _cancel_stragglers(state)
+    if saved.committed and saved.evaluated < saved.committed and budget.may_evaluate(state):
+        return _open_evaluation_when_gathered(state)
+    state.end = _end_for_spent_budget(state)
+    return True
 
 
 def _end_for_spent_budget(state: State) -> do.Finish:
@@ -203,7 +213,7 @@ def _open_round(state: State) -> bool:
     state.saved.attempt = number
     if number == 1:
         state.round_opened_at = state.saved.active_seconds
-    if state.settings.noise is not None:  # every attempt is charged to the budget, also one that will be abandoned
+    if state.settings.noise is not None:  # every attempt counts in the published ε, also one that will be abandoned
         state.saved.trainings += 1
     state.unsaved = True
     previous = state.attempt if state.get_stragglers() else None
@@ -336,7 +346,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     # Under maxParticipations, other devices can take the place of those that have spent their budgets.
     budgets_end_job = state.settings.noise is not None and not state.settings.max_participations
     if state.end is None and budgets_end_job and attempt.failed_by_budgets():
-        state.end = _end_for_spent_budget(state)
+        state.settings.training_is_spent = True
+        return abandon(state, attempt, verdict.reason, outcomes, counted=False)
     # Silos that are not eligible now will be later, so they do not use up maxConsecutiveAbandoned.
     excused = attempt.failed_by_ineligibility(
         state.settings, deadline=verdict.deadline, connected=state.membership.is_connected
@@ -380,6 +391,10 @@ def _evaluate_or_release(state: State) -> bool:
     if state.end is not None or not _evaluation_due(state):
         release(state)
         return True
+    return _open_evaluation_when_gathered(state)
+
+
+def _open_evaluation_when_gathered(state: State) -> bool:
     membership = state.membership
     if state.settings.suspended or membership.members is None or state.awaits_starters():
         return False
@@ -403,18 +418,18 @@ def _has_unspent_evaluators(state: State) -> bool:
 def _evaluation_due(state: State) -> bool:
     every = state.settings.evaluate_every
     committed = state.saved.committed
-    return state.settings.may_evaluate and (committed % every == 0 or committed >= state.settings.total)
+    is_last = committed >= state.settings.total or not budget.may_train(state)
+    return budget.may_evaluate(state) and (committed % every == 0 or is_last)
 
 
 def _initial_evaluation_due(state: State) -> bool:
     """A job without rounds evaluates its initial model anyway, as its last one."""
     is_asked = bool(state.job.spec.evaluation.initial) and state.settings.total > 0
-    return is_asked and state.settings.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
+    return is_asked and budget.may_evaluate(state) and not state.saved.committed and state.saved.evaluated < 0
 
 
 def _open_initial_evaluation(state: State) -> bool:
-    if not state.settings.has_budget_for_all_evaluations:
-        # One more repeat would spend what is planned for the last model, whose metrics matter more.
+    if not budget.may_evaluate_initial_model(state):
         state.saved.initial = InitialEvaluation(is_missing=True)
         state.saved.evaluated = 0
         state.unsaved = True
@@ -444,6 +459,7 @@ def _open_evaluation(state: State) -> bool:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
     if state.settings.noise is not None:
+        state.settings.training_is_spent = not budget.may_train(state)  # the last model is sent without compression
         state.saved.evaluations += 1
         state.unsaved = True
     state.evaluate_at_once = False

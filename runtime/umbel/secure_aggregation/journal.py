@@ -3,6 +3,9 @@
 Training is repeatable, so two sums over one model with different survivors would differ by exactly one update. A silo
 therefore repeats a sum only with the same survivors, weights and steps. Any two groups of the threshold's size have a
 silo in common, so that this protects all of them.
+
+A silo's update can also be unmasked without its help, after it has left. So it notes the steps behind each update
+before it uploads that, and repeats them if a peer's journal says that the sum was unmasked.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass
 
 from umbel.wire import umbel_pb2 as pb
+
+UPLOAD = "upload/"  # before the key of an update that the silo has sent
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +71,21 @@ class UnmaskingJournal:
         return self._entries.get(_key(context))
 
     def write(self, context: pb.SumContext, entry: JournalEntry) -> None:
-        if self.find(context) != entry:
-            self._append(json.dumps([_key(context), asdict(entry)], separators=(",", ":")))
-            self._entries[_key(context)] = entry
+        self._store(_key(context), entry)
+
+    def find_uploaded_steps(self, context: pb.SumContext) -> list[int] | None:
+        """Returns the steps behind this silo's latest update for this round and model."""
+        entry = self._entries.get(UPLOAD + _key(context))
+        return entry.steps if entry and entry.round == context.round else None
+
+    def note_upload(self, context: pb.SumContext, steps: list[int]) -> None:
+        # It has the fields of an unmasked sum, so that earlier releases can still read the file.
+        self._store(UPLOAD + _key(context), JournalEntry(context.round, {}, [], steps))
+
+    def _store(self, key: str, entry: JournalEntry) -> None:
+        if self._entries.get(key) != entry:
+            self._append(json.dumps([key, asdict(entry)], separators=(",", ":")))
+            self._entries[key] = entry
 
 
 def _key(context: pb.SumContext) -> str:

@@ -182,10 +182,20 @@ class MaskedRounds:
         metrics = self._metric_sum
         if not self._is_unmasking or metrics is None or (updates is not None and updates.stage not in ENDED):
             return
+        if updates is not None and updates.stage is SumStage.DONE:
+            self._skip_absent_silos(metrics)
         # If the sum of updates has failed, the attempt is lost, and its metrics are not worth waiting for.
         if metrics.stage in ENDED or (updates is not None and updates.stage is SumStage.FAILED):
             self._end_sums()
             self._host.queue(partial(self._finish_unmasking, updates, metrics))
+
+    def _skip_absent_silos(self, metrics: MetricSum) -> None:
+        """Once the shares for the updates are revealed, a crash would force the same silos to repeat the round. So the
+        commit does not wait for an absent silo's training metrics, if the others' can be summed without them."""
+        absent = {silo for silo in metrics.present if not self._coordinator.engine.is_connected(silo)}
+        if absent and metrics.stage not in ENDED and len(metrics.present - absent) >= metrics.context.threshold:
+            metrics.drop(absent)
+            metrics.tick(self._host.clock())
 
     def _pop_event(self) -> ev.Event | None:
         """Returns the next change in who can be in the sum of updates. Each is returned once."""

@@ -34,6 +34,7 @@ from umbel.wire import umbel_pb2 as pb
 CHUNK_BYTES = 60_000  # of masked metrics in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
 START_AGAIN = "a second one could reveal the difference, so start a new job from the last model, with another seed"
+UNWRITABLE = "the journal of sums cannot be written"
 NO_CENSUS = (
     "the server or a silo runs Umbel 0.3 or older, so the server learns which metrics each silo has a value for; "
     "update that side"
@@ -275,7 +276,7 @@ class MaskingSilo:
             if open_sum.context.kind != ANSWERS:
                 self._journal.write(open_sum.context, self._check_survivors(open_sum, silo_sum))
         except OSError as error:
-            raise Objection(f"the journal of sums cannot be written: {error.strerror}") from None
+            raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
 
     # ---- for the tasks whose results are summed
 
@@ -286,7 +287,17 @@ class MaskingSilo:
     def find_required_steps(self, open_sum: OpenSum) -> list[int] | None:
         """If this round was unmasked before, returns the done and planned steps that the training has to repeat."""
         earlier = self._journal.find(open_sum.context)
-        return earlier.steps if earlier and earlier.round == open_sum.context.round else None
+        if earlier and earlier.round == open_sum.context.round:
+            return earlier.steps
+        # Those who have unmasked a sum are a majority, so one is in this sum too. Its signed keys name the survivors.
+        peers_keys = open_sum.sum.keys.values() if open_sum.sum else ()
+        was_unmasked = any(self.silo in keys.bound for keys in peers_keys)
+        return self._journal.find_uploaded_steps(open_sum.context) if was_unmasked else None
+
+    def knows_required_steps(self, open_sum: OpenSum) -> bool:
+        """False while only the peers' keys, which have not come yet, can tell whether an update was unmasked."""
+        has_peers_keys = open_sum.sum is not None and bool(open_sum.sum.keys)
+        return has_peers_keys or self._journal.find_uploaded_steps(open_sum.context) is None
 
     def mask(
         self,
@@ -307,5 +318,10 @@ class MaskingSilo:
         if self.find_required_steps(open_sum) not in (None, open_sum.steps):
             raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
         silo_masks = open_sum.sum.take_masks()
+        if open_sum.context.kind == UPDATES:
+            try:
+                self._journal.note_upload(open_sum.context, open_sum.steps)
+            except OSError as error:
+                raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
         numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()
         return lambda: masks.mask_blocks(blocks(), silo_masks, numbers_to_carry)

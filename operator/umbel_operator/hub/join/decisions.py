@@ -80,11 +80,11 @@ def requested_key(request: str, trust_domain: str, silo: str) -> str | JoinRefus
     """Returns the public key of a signing request. The request must be signed by its own P-256 key and carry the silo's
     name and no other."""
     try:
-        found = x509.load_pem_x509_csr(request.encode())
-        key = found.public_key()
-        names = joining.names_of(found)
-        proven = found.is_signature_valid
-    except ValueError:
+        parsed = x509.load_pem_x509_csr(request.encode())
+        key = parsed.public_key()
+        names = joining.names_of(parsed)
+        proven = parsed.is_signature_valid
+    except Exception:  # the library's errors for damaged versions, keys and extensions have no common base
         return _invalid_request("it is not a certificate signing request in PEM")
     if not proven:
         return _invalid_request("it is not signed by its own key")
@@ -96,30 +96,32 @@ def requested_key(request: str, trust_domain: str, silo: str) -> str | JoinRefus
     return joining.public_part(key)
 
 
-def join(found: JoinInvitation | None, token: str, key: str, now: float) -> JoinGranted | JoinRefused:
+def join(invited: JoinInvitation | None, token: str, key: str, now: float) -> JoinGranted | JoinRefused:
     """``key``: the request's public key. A caller without the token learns nothing about the silo. An agent that did
     not receive its answer may call again with its token and its registered key."""
-    if found is None or not hmac.compare_digest(found.token_hash.encode(), joining.hashed(token).encode()):
+    # The token is hashed in any case, so that nothing in it is treated differently for a silo that exists.
+    token_hash = joining.hashed(token).encode()
+    if invited is None or not hmac.compare_digest(invited.token_hash.encode(), token_hash):
         return JoinRefused(403, joining.TOKEN_NOT_VALID, f"the hub has no such invitation of this silo; {AGAIN}")
-    if found.key and found.key != key:
+    if invited.key and invited.key != key:
         return JoinRefused(403, joining.TOKEN_USED, f"this invitation was used already, by another agent; {AGAIN}")
-    if now >= found.expires:
-        ended = timestamp(found.expires)
+    if now >= invited.expires:
+        ended = timestamp(invited.expires)
         return JoinRefused(403, joining.INVITATION_EXPIRED, f"the invitation ended at {ended}; {AGAIN}")
-    return JoinGranted(key, register=not found.key)
+    return JoinGranted(key, register=not invited.key)
 
 
-def renew(silo: Object | None, found: JoinInvitation | None, key: str) -> JoinGranted | JoinRefused:
-    """``silo``: None only if the API server has said that it does not exist. ``found``: None if the silo's Secret is
-    lost or damaged. ``key``: the key of the certificate that the caller has proved to own; the certificate may have
+def renew(silo: Object | None, invited: JoinInvitation | None, key: str) -> JoinGranted | JoinRefused:
+    """``silo``: None only if the API server has said that it does not exist. ``invited``: None if the silo's Secret
+    is lost or damaged. ``key``: the key of the certificate that the caller has proved to own; the certificate may have
     expired."""
     if silo is None or "deletionTimestamp" in silo["metadata"]:
         return JoinRefused(410, joining.REMOVED, f"the silo was removed from the hub; to take part again, {AGAIN}")
-    if found is None:  # not a removal: after that answer an agent removes its clients and its key
+    if invited is None:  # not a removal: after that answer an agent removes its clients and its key
         words = f"the hub cannot read which agent has joined for the silo, in its Secret {SECRET}; {AGAIN}"
         return JoinRefused(503, joining.UNAVAILABLE, words)
-    if found.key != key:
-        why = "another agent has joined in its place" if found.key else "it was removed, and has been invited again"
+    if invited.key != key:
+        why = "another agent has joined in its place" if invited.key else "it was removed, and has been invited again"
         return JoinRefused(410, joining.REMOVED, f"this agent no longer represents the silo: {why}")
     return JoinGranted(key, register=False)
 
@@ -139,15 +141,15 @@ def caller(certificate: bytes | None, trust_domain: str) -> tuple[str, str] | Jo
     refused."""
     if certificate is None:
         return _unknown_caller("without a certificate")
-    found = x509.load_der_x509_certificate(certificate)
-    names = joining.names_of(found)
+    parsed = x509.load_der_x509_certificate(certificate)
+    names = joining.names_of(parsed)
     prefix = joining.agent_id(trust_domain, "")
     if len(names) != 1 or not names[0].startswith(prefix):
         return _unknown_caller("with a certificate that is not a join certificate")
     silo = names[0].removeprefix(prefix)
     if joining.silo_fault(silo) is not None:
         return _unknown_caller("with a certificate of no silo")
-    return silo, joining.public_part(found.public_key())
+    return silo, joining.public_part(parsed.public_key())
 
 
 def fields(body: object, wanted: Mapping[str, int]) -> dict[str, str] | JoinRefused:

@@ -34,6 +34,7 @@ WINDOW_BYTES = 1024 * 1024  # how much a client may send ahead on each stream
 # Watermarks for an answer that waits for the client.
 HIGH_BYTES = 128 * 1024
 LOW_BYTES = 64 * 1024
+MAX_UNREAD_BYTES = 256 * 1024  # of headers and acknowledgements, for a client that has stopped reading
 BEGINS = b"PRI"  # the first bytes of every connection over HTTP/2, and of no request of HTTP/1.1
 ILLEGAL = frozenset("\r\n\0")
 OF_THE_CONNECTION = frozenset({"connection", "keep-alive", "transfer-encoding"})  # headers that HTTP/2 does not have
@@ -88,6 +89,7 @@ class Http2(asyncio.Protocol):
         self._frames = H2Connection(H2Configuration(client_side=False, header_encoding="latin-1"))
         self._streams: dict[int, Stream] = {}
         self._paused = False
+        self._written_while_paused = 0
 
     # ---- called by asyncio
 
@@ -105,6 +107,11 @@ class Http2(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
+        # Flow control holds back only the bodies of answers. Each PING, SETTINGS or request adds a frame regardless.
+        # To stop reading instead would starve the uploads of a client whose download is merely slow.
+        if self._closed or self._written_while_paused > MAX_UNREAD_BYTES:
+            self._close()
+            return
         try:
             for event in self._frames.receive_data(data):
                 self._handle(event)
@@ -152,6 +159,7 @@ class Http2(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._paused = False
+        self._written_while_paused = 0
         self.flush()
 
     # ---- requests
@@ -223,6 +231,8 @@ class Http2(asyncio.Protocol):
         waiting = self._frames.data_to_send()
         if waiting:
             self.transport.write(waiting)
+            if self._paused:
+                self._written_while_paused += len(waiting)
 
     def _room(self, stream: Stream) -> int:
         if not stream.waiting:
