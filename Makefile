@@ -1,7 +1,7 @@
 # Every target sets up what it needs and may be called again at any time.
 .PHONY: help run test-all test-frameworks test-system test-fast test-lowest test-lowest-short test-newest lint-quick
 .PHONY: lint lint-elsewhere bench bench-outcomes bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
-.PHONY: demo demo-down demo-programs
+.PHONY: fuzz demo demo-down demo-programs
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
 
@@ -51,7 +51,7 @@ run: .venv/.run  ## set up, then ten silos train on handwritten digits over mutu
 SYSTEM := (api or cluster or slurm or system)
 LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
-SLOW := tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
+SLOW := tests/fuzz tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
         $(addprefix tests/unit/,analytics faults frameworks secure_aggregation operator/promises simulation tables)
 SMOKE := tests/examples tests/script tests/test_parts.py
 ADAPTERS := tests/unit/frameworks tests/flower
@@ -175,6 +175,11 @@ test-lowest-short: test-lowest  ## a short form of it: the command line, the for
 test-newest:  ## the same tests with the newest dependencies, on the newest Python that is installed
 	@hack/setup newest
 	build/newest/bin/python -m pytest $(PARALLEL) -m "$(LIGHT) and not pinned" $(TESTS)
+
+FUZZ_SECONDS ?= 120
+
+fuzz: .venv/.test  ## new random input for each parser of another party's bytes, FUZZ_SECONDS=120 for each
+	UMBEL_FUZZ_SECONDS=$(FUZZ_SECONDS) $(PYTEST) $(PARALLEL) --timeout=0 tests/fuzz
 
 lint-quick: .venv/.test
 	.venv/bin/ruff check .

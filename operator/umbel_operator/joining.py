@@ -103,7 +103,7 @@ def read_bundle(path: Path) -> Bundle:
         raise BundleError(f"{path}: url: {url} is not an https:// address, nor wss://host[:port] of an entrance")
     try:
         x509.load_pem_x509_certificates(authorities.encode())
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         raise BundleError(f"{path}: authorities: are not certificates; take the file as it was printed") from None
     return Bundle(silo, url.rstrip("/"), domain, authorities, token, expires)
 

@@ -115,7 +115,7 @@ class MetricTotal:
         (kind,) = self.kinds
         if kind:
             return min(max(pooled.value_of(kind, self.cells), low), high)
-        return float(self.total / self.examples)  # each silo's value was clipped already
+        return pooled.to_float(self.total / self.examples)  # each silo's value was clipped already
 
     def details(self, min_count: int) -> dict[str, Any]:
         """Returns a pooled metric's interval and counts, if it has one label for each example."""

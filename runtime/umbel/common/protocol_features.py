@@ -29,6 +29,8 @@ COMPARES_CODE: Final = "compares_code"
 EXAMPLE_PRIVACY: Final = "example-privacy"
 # Since 0.4.0. It takes part in the masked count of metrics; see `umbel.secure_aggregation.census`.
 CENSUS: Final = "metric-census"
+# Since 0.7.0. Under DP-SGD it answers a repeated task with the same noisy result; see `umbel.rounds.budget`.
+FREE_REPEATS: Final = "free-repeats"
 
 # ---- In Welcome: what the server does
 
@@ -48,6 +50,8 @@ ENCRYPTED_SPOOL: Final = "encrypted-spool"
 SITE_WEIGHTS: Final = "site-weights"
 # Since 0.3.0. The job sets all weights, and takes precedence over a silo's own.
 FIXED_WEIGHTS: Final = "fixed-weights"
+# Since 0.7.0. It may hold a device's update for the next noisy sum; see `umbel.privacy.upload_note`.
+HOLDS_UPDATES: Final = "holds-updates"
 
 # ---- In both
 

@@ -71,8 +71,8 @@ def noised(
         shares = _get_bounded_shares(name, metrics.get(name))
         if shares is not None:
             # The standard deviation is that for a count, and a share is a count divided by the examples.
-            gaussian = deviation / examples * noise.normal(len(shares), name, *seed_keys)
-            noisy_metrics |= zip(counts.names_of(name), (shares + gaussian).tolist(), strict=True)
+            noisy_shares = noise.add_to(shares, deviation / examples, name, *seed_keys)
+            noisy_metrics |= zip(counts.names_of(name), noisy_shares.tolist(), strict=True)
     return noisy_metrics
 
 

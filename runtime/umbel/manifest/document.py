@@ -40,7 +40,7 @@ def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
         fault = Fault(name, f"is not YAML ({str(error).splitlines()[0]})", "correct the YAML")
     except RecursionError:
         fault = Fault(name, "is nested too deeply", "write it with fewer levels")
-    except ValueError as error:  # from Python's own readers of numbers and dates
+    except (ValueError, LookupError, AttributeError, OverflowError) as error:  # from the readers of single values
         fault = Fault(name, f"holds a value that cannot be read ({error})", "put it in quotes")
     raise JobError([fault])
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from umbel.rounds import actions as do
-from umbel.rounds import events as ev
 from umbel.rounds import budget, judging, reasons, scripts, transitions
+from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 

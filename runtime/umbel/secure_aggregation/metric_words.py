@@ -84,8 +84,8 @@ class MetricSlot:
 
     def is_plausible(self, words: Integers, survivors: int) -> bool:
         """Whether these words can be the sum of so many honest silos."""
-        members, examples = words[:2]
-        if not 0 < members <= min(survivors, examples):
+        members, examples, clipped = words[:SLOT_COUNTS]
+        if not 0 < members <= min(survivors, examples) or not 0 <= clipped <= members:
             return False
         return not self.size or bool(words.min() >= 0 and words[SLOT_COUNTS:].any())
 

@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TypeVar
 
+from umbel.common.protocol_features import FREE_REPEATS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
@@ -126,7 +127,12 @@ class EngineDriver:
         self.exchange.joined(channel.silo, features)
         self.feed(
             ev.Joined(
-                channel.silo, channel.number, declare.num_examples, declare.reconnected, declare.participations_left
+                channel.silo,
+                channel.number,
+                declare.num_examples,
+                declare.reconnected,
+                declare.participations_left,
+                FREE_REPEATS in features,
             )
         )
 

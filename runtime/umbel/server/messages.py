@@ -9,7 +9,7 @@ from typing import Any
 from umbel.aggregation.strategy import Strategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
-from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY
+from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, HOLDS_UPDATES
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
@@ -83,10 +83,13 @@ def features_needed(job: FederatedJob) -> set[str]:
 
 
 def privacy_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about secure aggregation and results by silo."""
+    """Returns what Welcome says about secure aggregation, results by silo and held updates."""
     announced = list(aggregation_of(job).announced)
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
+    noise = noise_of(job)
+    if noise and not noise.in_silos and job.spec.pool and job.spec.rounds.mode == "Buffered":
+        announced.append(HOLDS_UPDATES)
     return announced
 
 

@@ -125,6 +125,7 @@ class TrainingMember(Member):
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
         self._code.sends_columns = COLUMNS in welcome.features and self._protection.noise is None
         self._code.hides_names = self._protection.hides_rows or bool(welcome.noise_json)  # also without terms
+        self._protection.open_upload_note(welcome)
         self._protection.declares(self._code.examples)
         message = declare(self._code.examples, self._code.receipt, weight)
         message.declare.reconnected = reconnected

@@ -157,7 +157,7 @@ class MaskedTasks:
         """Fixes how much a training has to do. Declines it if this silo is out of its sum."""
         if running.task.phase != pb.TRAIN:
             return
-        open_sum = await self.until(UPDATES, token_of(running.task), lambda _: True)
+        open_sum = await self.until(UPDATES, token_of(running.task), self.silo.knows_required_steps)
         if open_sum.sum is None:
             running.reply = running.declined(pb.DECLINE_ERROR)
         elif self._terms.secure_aggregation == "Everyone":
@@ -177,7 +177,7 @@ class MaskedTasks:
         """Returns the reply with everything of the data masked. ``running.masked`` then yields an update's bytes."""
         try:
             if isinstance(reply, pb.Evaluation):
-                return training.mask_evaluation(self.silo, running.task, reply, transfer.sha256)
+                return training.mask_evaluation(self.silo, running.task, reply, running.model_sha256 or transfer.sha256)
             assert isinstance(reply, pb.UpdateHeader), "a decline needs no masks"
             return await self._masked(running, reply, transfer)
         except UnfitUpdate as unfit:

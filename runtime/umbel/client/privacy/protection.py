@@ -17,16 +17,25 @@ from umbel.client.privacy import privacy_file
 from umbel.client.privacy.silo_aggregation import PlainAggregation, SiloAggregation
 from umbel.client.reporting import notices, sent_rounds
 from umbel.client.reporting.explanations import too_few_for_results
-from umbel.client.work.running_task import Reply, RunningTask
+from umbel.client.work.running_task import Reply, RunningTask, TaskWork
 from umbel.client.work.transfer import Transfer
 from umbel.common.failure import DATA, Failure
-from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION
+from umbel.common.protocol_features import (
+    BY_SILO,
+    ENCRYPTED_SPOOL,
+    EXAMPLE_PRIVACY,
+    FREE_REPEATS,
+    HOLDS_UPDATES,
+    SECURE_AGGREGATION,
+)
 from umbel.common.script_command import STAND_IN
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.participations import ParticipationCount, TaskId
+from umbel.privacy.sent_evaluation import SentEvaluation
 from umbel.privacy.terms import JobTerms
+from umbel.privacy.upload_note import UploadNote
 from umbel.sdk.data_names import without_result
 from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
@@ -79,6 +88,9 @@ class Protection:
         self._budget: StoredBudget | None = None
         self._participations: ParticipationCount | None = None
         self._max_participations = 0
+        self._charged_work: dict[str, TaskWork] = {}  # the latest training and the latest evaluation
+        self._sent_evaluation: SentEvaluation | None = None
+        self._upload_note: UploadNote | None = None
         self.noise: Noise | None = None
         self.aggregation: SiloAggregation = PlainAggregation()
         if approved and terms and terms.noise and terms.noise.in_silos:
@@ -92,7 +104,7 @@ class Protection:
             from umbel.client.privacy.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
             self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding, terms=terms)
-        self.features = [EXAMPLE_PRIVACY] if self.noise else []
+        self.features = [EXAMPLE_PRIVACY, FREE_REPEATS] if self.noise else []
         if self.by_silo:
             self.features.append(BY_SILO)
         self.features += self.aggregation.features
@@ -145,6 +157,8 @@ class Protection:
             self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
             self._budget = StoredBudget(self._state, self.noise.terms.plan)
+            stored = SentEvaluation.load(self._state)
+            self._sent_evaluation = stored if stored and stored.job_uid == job_uid else None
         self.aggregation.join(job_uid)
 
     def adopt_bound(self, welcome: pb.Welcome) -> int:
@@ -159,6 +173,14 @@ class Protection:
         if self._participations is None:
             self._participations = ParticipationCount(self._state, welcome.job_uid)
         return self._participations.remaining(self._max_participations)
+
+    def open_upload_note(self, welcome: pb.Welcome) -> None:
+        if HOLDS_UPDATES in welcome.features and self._upload_note is None:
+            self._upload_note = UploadNote(self._state, welcome.job_uid)
+
+    def note_answered(self, running: RunningTask) -> None:
+        if self._upload_note is not None and isinstance(running.reply, pb.UpdateHeader):
+            self._upload_note.remove()
 
     def close(self) -> None:
         if self._participations is not None:
@@ -181,6 +203,11 @@ class Protection:
                 return True
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)
+            return False
+        if task.phase == pb.TRAIN and self._upload_note is not None and self._upload_note.is_inherited:
+            log.info("round %d: declined, as an update from before this device's restart may be in it", task.round)
+            self._upload_note.remove()
+            running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
             return False
         await self.aggregation.prepare(running)
         # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
@@ -206,13 +233,19 @@ class Protection:
         """Charges before the work, since an optimizer's state can carry an unsent result into the next round.
         Returns None on success, and else a Decline."""
         round_ = running.task.round
-        if not budget.has_room(_kind(running), round_):
-            log.warning("round %d: declined, as the privacy budget of %s is spent", round_, self._state)
-            return running.declined(pb.DECLINE_BUDGET_SPENT)
-        try:
-            budget.charge(_kind(running), round_)
-        except OSError as error:
-            return self._decline_uncharged(running, error)
+        kind = _kind(running)
+        # If the last task ended while its model was on the way, no row was read for it, and its charge is still good.
+        earlier = self._charged_work.get(kind)
+        is_paid = earlier is not None and earlier.dropped and earlier.call is None
+        if not is_paid:
+            if not budget.has_room(kind, round_):
+                log.warning("round %d: declined, as the privacy budget of %s is spent", round_, self._state)
+                return running.declined(pb.DECLINE_BUDGET_SPENT)
+            try:
+                budget.charge(kind, round_)
+            except OSError as error:
+                return self._decline_uncharged(running, error)
+        self._charged_work[kind] = running.work
         return None
 
     def _decline_uncharged(self, running: RunningTask, error: OSError) -> Reply:
@@ -221,8 +254,36 @@ class Protection:
         notices.Notices(self._state).tell(notices.ROUND, text)
         return running.declined(pb.DECLINE_ERROR)
 
+    def has_evaluated(self, task: pb.Task) -> bool:
+        """Whether this task asks again for noisy metrics that the silo has stored."""
+        sent = self._sent_evaluation
+        is_same_model = sent is not None and (sent.round, sent.model_digest) == (task.round, task.model_digest)
+        return is_same_model and task.phase == pb.EVALUATE
+
+    async def repeat_evaluation(self, running: RunningTask, transfer: Transfer) -> Reply:
+        """Returns the stored metrics as they may be sent. They reveal nothing new, so nothing is charged."""
+        sent = self._sent_evaluation
+        assert sent is not None, "the caller has asked `has_evaluated`"
+        running.model_sha256 = bytes.fromhex(sent.model_sha256)
+        report = pb.Evaluation(job_uid=sent.job_uid, round=sent.round, num_examples=sent.examples, metrics=sent.metrics)
+        return await self.aggregation.seal(running, running.address(report), transfer)
+
+    def _store_evaluation(self, task: pb.Task, report: pb.Evaluation, model_sha256: bytes) -> None:
+        self._sent_evaluation = SentEvaluation(
+            report.job_uid, task.round, task.model_digest, model_sha256.hex(), report.num_examples, dict(report.metrics)
+        )
+        with contextlib.suppress(OSError):  # then a repeat after a restart is charged
+            self._sent_evaluation.save(self._state)
+
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
+        if isinstance(reply, pb.Evaluation) and self.noise is not None:
+            self._store_evaluation(running.task, reply, transfer.sha256)
+        if isinstance(reply, pb.UpdateHeader) and self._upload_note is not None:
+            try:
+                self._upload_note.write()
+            except OSError as error:
+                return self._decline_uncharged(running, error)
         if isinstance(reply, pb.Evaluation) and self.by_silo:
             return self._withhold_small_metrics(running, reply)
         if not isinstance(reply, pb.Decline):

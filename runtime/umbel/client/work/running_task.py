@@ -82,6 +82,7 @@ class RunningTask:
     sent: bool = False
     compressed: list[memoryview] | None = None
     masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation
+    model_sha256: bytes = b""  # of a stored evaluation's model, which need not be in the buffer
     fetching: bool = False  # the model is being downloaded
     upload_began: float | None = None  # of an update that the server has not answered
 

@@ -61,6 +61,7 @@ class TaskRunner:
         self.named_timeout = 0.0  # the round's, as the server has last named it; 0 if it does not
         self._round_seconds = 0.0
         self._leaving = False
+        self._repeating: asyncio.Task[None] | None = None  # sends a stored evaluation again
         self._recovering: asyncio.Task[None] | None = None
         self._recounting: asyncio.Task[None] | None = None  # runs after the result was sent, without a time limit
 
@@ -84,6 +85,11 @@ class TaskRunner:
                 # The server has kept it open for longer than this silo knew. A sum's masks can be taken only once.
                 running = replace(last, task=task, deadline=running.deadline, closed=False, sent=False)
             self._start(running)
+        elif self._protection.has_evaluated(task):
+            # This needs no work, so a training for the next round, which is paid for, goes on beside it.
+            if self._repeating is not None:
+                self._repeating.cancel()
+            self._repeating = asyncio.create_task(self._repeat_evaluation(RunningTask(task, now + task.seconds_left)))
         else:
             self.drop()
             self._start(RunningTask(task, now + task.seconds_left, TaskWork(asked_at=now)))
@@ -166,7 +172,7 @@ class TaskRunner:
     def close(self) -> None:
         self.drop()
         self._reports.close()
-        for task in (self._recovering, self._recounting):
+        for task in (self._recovering, self._recounting, self._repeating):
             if task is not None:
                 task.cancel()
 
@@ -260,6 +266,8 @@ class TaskRunner:
                     )
                 await self._make_reply(running)
             await self.transfers.send(running)
+            if not running.closed:
+                self._protection.note_answered(running)
             if running.not_eligible and (self._recovering is None or self._recovering.done()):
                 self._recovering = loop.create_task(self._declare_when_eligible())
             if running.task.phase == pb.TRAIN and not running.not_eligible:
@@ -268,6 +276,14 @@ class TaskRunner:
             log.warning("round %d: %s", running.task.round, error)
         except CodeFault as error:
             self._broken(error)
+
+    async def _repeat_evaluation(self, running: RunningTask) -> None:
+        log.info("round %d: the evaluation is kept from an earlier attempt", running.task.round)
+        running.reply = await self._protection.repeat_evaluation(running, self._code.transfer)
+        try:
+            await self.transfers.send(running)
+        except TransportError as error:
+            log.warning("round %d: %s", running.task.round, error)
 
     async def _make_reply(self, running: RunningTask) -> None:
         """Sets ``running.reply``: a decline, or the result of a new or a kept call of the user's code."""
@@ -327,6 +343,6 @@ class TaskRunner:
         """Waits until the silo is eligible again, and then sends Declare, so that it gets tasks again."""
         if self._guard is not None:
             await self._guard.until_eligible()
-            link = await self._link.get()
-            with contextlib.suppress(TransportError):
-                await link.send(declare(self._code.examples))
+        link = await self._link.get()
+        with contextlib.suppress(TransportError):
+            await link.send(declare(self._code.examples))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -53,9 +54,9 @@ def unpack(packed: bytes) -> dict[str, Any]:
         nonlocal start
         if ARRAY not in node:
             return node
-        dtype = np.dtype(str(node[ARRAY][0]))
-        shape = node[ARRAY][1]
-        if dtype.kind not in KINDS or min(shape, default=0) < 0:
+        dtype, shape = node[ARRAY]
+        # NumPy has a whole language for types, of which `pack` writes only the simplest form.
+        if not re.fullmatch(f"[<>|]?[{KINDS}][0-9]+", dtype) or min(shape, default=0) < 0:
             raise ValueError("an array is of no known type or shape")
         array = np.frombuffer(packed, dtype, math.prod(shape), start).reshape(shape).copy()
         start += array.nbytes

@@ -17,6 +17,7 @@ from umbel.common.protocol_features import (
     COMPARES_CODE,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
+    FREE_REPEATS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
     MODEL_DIFFERENCES,
@@ -73,7 +74,7 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _note_features(self, hello: pb.Hello) -> None:
-        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE)
+        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS)
         self._features = tuple(feature for feature in optional if feature in hello.features)
 
     def _check_hello(self, hello: pb.Hello) -> str | None:
