@@ -1,10 +1,11 @@
 """Umbel's DP-SGD against plain Opacus.
 
-    python benchmarks/dp_sgd.py [--only steps|ghost|accuracy|backbone]
+    python benchmarks/dp_sgd.py [--only steps|ghost|noise|accuracy|backbone]
 
 ``steps``: CPU time of a step, on one thread. ``ghost``: the same for an MLP of 2 million weights, against Opacus's
 ghost clipping. ``accuracy``: one silo's accuracy on the digits at equal ε, as a mean over seeds. ``backbone``: a new
 head on a frozen, pretrained ResNet-18; it runs only if asked for, needs timm, and downloads the weights.
+``noise``: CPU time of secret noise, and the part of it that stays on the host if a GPU does the transform.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import umbel
 from umbel.client.initial import make
 from umbel.core.example_dp import make_dp_sgd_settings
+from umbel.privacy import randomness, torch_noise
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 from umbel.sdk.call import Call
@@ -145,6 +147,26 @@ def ghost() -> None:
     print(f"wide mlp | {1000 * theirs / len(loader):.0f} | {1000 * own / len(loader):.0f} ({own / theirs:.2f} x)")
 
 
+def noise() -> None:
+    count = 8_000_000
+    staging = torch.empty(2 * torch_noise.GPU_BLOCK, dtype=torch.int64)
+
+    def supply_device() -> None:
+        """The copy stands for the one that a GPU's driver makes before a transfer."""
+        for words in randomness.draw_words(2 * count, len(staging)):
+            staging[: len(words)] = torch.from_numpy(words)
+
+    calls: dict[str, Callable[[], object]] = {
+        "transform in NumPy": partial(randomness.normal, count),
+        "transform in torch": partial(torch_noise.secret_normal, [count], 1.0, torch.float32, torch.device("cpu")),
+        "the host's share with a GPU": supply_device,
+    }
+    seconds = [min(cpu_seconds(call) for _ in range(3)) for call in calls.values()]
+    print("secret noise | CPU ns for each weight")
+    for name, spent in zip(calls, seconds, strict=True):
+        print(f"{name} | {1e9 * spent / count:.1f} ({spent / seconds[0]:.2f} x)")
+
+
 def digits() -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
     """Returns the images, the labels, and which are held out."""
     images, labels = load_digits(return_X_y=True)
@@ -186,11 +208,11 @@ def backbone() -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["steps", "ghost", "accuracy", "backbone"])
+    parser.add_argument("--only", choices=["steps", "ghost", "noise", "accuracy", "backbone"])
     only = parser.parse_args().only
     torch.set_num_threads(1)
     warnings.simplefilter("ignore", UserWarning)  # Opacus warns of its random numbers and its hooks
-    for part in (steps, ghost, accuracy, backbone):
+    for part in (steps, ghost, noise, accuracy, backbone):
         if only == part.__name__ or (only is None and part is not backbone):
             part()
 

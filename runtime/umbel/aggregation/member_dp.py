@@ -22,6 +22,7 @@ from umbel.aggregation.strategy import Floats, RoundStart
 from umbel.job import FederatedJob
 from umbel.privacy import counts
 from umbel.privacy.noise import NOISE, Noise, Range
+from umbel.sdk.pooled import to_float
 from umbel.tensors.layout import Layout
 
 COUNT_WEIGHT = math.sqrt(3) / 2  # see `NoisedReleaser._estimate_reporters`
@@ -200,7 +201,7 @@ def _pool_proportions(metrics: Iterable[str], reducer: Reducer) -> dict[str, Flo
     for metric in metrics:
         sums = [reducer.sums.get(name, MetricTotal()) for name in counts.names_of(metric)]
         if all(total.members and total.kinds == {""} and total.examples == sums[0].examples for total in sums):
-            proportions[metric] = np.array([float(total.total / total.examples) for total in sums])
+            proportions[metric] = np.array([to_float(total.total / total.examples) for total in sums])
     return proportions
 
 

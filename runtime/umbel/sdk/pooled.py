@@ -125,6 +125,14 @@ def size_of(kind: str, sums: Sums) -> int:
     return int(sums[0] if kind in FOUR_NUMBERS else sum(sums.values()) // (classes_of(kind) or 1))
 
 
+def to_float(number: Fraction) -> float:
+    """Returns the nearest float, or an infinity. Exact sums of values that are all finite can exceed every float."""
+    try:
+        return float(number)
+    except OverflowError:
+        return math.inf if number > 0 else -math.inf
+
+
 def value_of(kind: str, sums: Sums) -> float:
     """Returns NaN where the metric is undefined, such as the AUC of one class."""
     if kind in CURVES:
@@ -134,10 +142,10 @@ def value_of(kind: str, sums: Sums) -> float:
     if kind == MEAN:
         return float(sums[1] / sums[0]) + (math.inf if sums[2] else 0) - (math.inf if sums[3] else 0)
     if kind == "rmse":
-        return math.sqrt(sums[1] / sums[0])
+        return math.sqrt(to_float(sums[1] / sums[0]))
     if kind == "r2":
-        deviations = float(sums[3] - sums[2] ** 2 / sums[0])
-        return 1 - float(sums[1]) / deviations if deviations else math.nan
+        deviations = to_float(sums[3] - sums[2] ** 2 / sums[0])
+        return 1 - to_float(sums[1]) / deviations if deviations else math.nan
     hits, tries = ratios(kind, sums)
     return float(np.mean(hits / np.maximum(tries, 1))) if len(hits) else math.nan
 

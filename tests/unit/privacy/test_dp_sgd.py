@@ -18,7 +18,7 @@ from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
 from umbel.frameworks.torch.dp_sgd import gradients, probe, training
-from umbel.privacy import randomness
+from umbel.privacy import torch_noise
 from umbel.privacy.rdp_accountant import ORDERS, Allowance, _conversion_term
 
 from .scripts import DATA, TOKENS, Silo, mean, network, script, sgd
@@ -356,7 +356,7 @@ def test_an_audit_stays_below_the_claim_unless_the_protection_is_broken(fault, m
     """The planted example's gradient is 1,000 times the clip, and the others' are zero (Jagielski et al. 2020)."""
     monkeypatch.setattr(probe.Probe, "run", lambda *_: False)  # the loss is a sum; 300 trials would only take time
     if fault == "no noise":
-        monkeypatch.setattr(randomness, "normal", np.zeros)
+        monkeypatch.setattr(torch_noise, "secret_normal", lambda shape, *_: torch.zeros(shape))
     elif fault == "no clipping":
         monkeypatch.setattr(torch.Tensor, "clamp", lambda factors, max: torch.ones_like(factors))
     limits, found = [Allowance.of(1, 1e-5)], []

@@ -100,7 +100,7 @@ def test_an_honest_server_gets_one_share_for_each_silo(silos) -> None:
     until_uploaded(silos)
     signatures = confirmed(silos, signers="abcd", survivors="abcde")
     assert {len(it) for it in silos["a"].tell(signatures=signatures).reveal.of.values()} == {33}
-    assert len(silos["a"].journal_lines) == 1
+    assert len(silos["a"].journal_lines) == 2  # the upload, and the unmasking
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ def test_two_lists_of_survivors_get_no_share(silos) -> None:
     assert silos["a"].tell(signatures=one).out
     assert silos["b"].tell(signatures=pb.BySilo(of={**one.of, "d": other.of["d"]})).out
     assert silos["c"].tell(survivors=pb.Names(names="abcdef")).out
-    assert not any(it.journal_lines for it in silos.values())
+    assert all(line.startswith('["upload/') for it in silos.values() for line in it.journal_lines)
 
 
 def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -> None:
@@ -190,7 +190,7 @@ def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -
     assert all(silos[name].tell(signatures=signatures).reveal.of for name in "abcd")
     until_uploaded(silos, context(attempt=2))
     refusing = [name for name in "abcde" if silos[name].tell(survivors=pb.Names(names="abcde")).out]
-    assert refusing == list("abcd")  # e has revealed nothing, so its journal is empty
+    assert refusing == list("abcd")  # e has revealed nothing, so it knows no survivors
     silos["a"].tell(begin=context(attempt=3))
     silos["a"].masking.sums[UPDATES].steps = [2, 5]
     with pytest.raises(Objection, match="other steps"):

@@ -92,8 +92,10 @@ class DeclaredTraining:
         totals = self._gradients.zeros() if self.noise is None else self.noise.draw_for_step(parameters)
         for microbatch in batch:
             self._gradients.add(microbatch, totals)
-        # Dividing by the actual size would reveal how many units were sampled.
         for parameter, total in zip(parameters, totals, strict=True):
+            if self.noise is not None:
+                self.noise.round_to_grid(total)
+            # Dividing by the actual size would reveal how many units were sampled.
             parameter.grad = total.div_(self.batches.expected_size).to(parameter.dtype)
         optimizer.step()
         self._module.zero_grad()

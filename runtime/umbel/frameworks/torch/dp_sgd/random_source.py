@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from umbel.privacy import randomness
+from umbel.privacy import randomness, torch_noise
 from umbel.sdk.context import Context
 from umbel.sdk.seeding import seed_each
 from umbel.sdk.transforms import seed_transforms
@@ -24,15 +25,15 @@ class RandomSource:
     """The random numbers for batches and noise: ``secret`` in a real silo, and seeded in a simulation."""
 
     uniform: Callable[[int], NDArray[np.float64]]
-    normal: Callable[[int], NDArray[np.float64]]
+    normal: Callable[[Sequence[int], float, torch.dtype, torch.device], torch.Tensor]  # see `secret_normal`
     secret: bool
 
     @classmethod
     def of(cls, ctx: Context, secret: bool) -> RandomSource:
         if secret:
-            return cls(randomness.uniform, randomness.normal, secret)
+            return cls(randomness.uniform, torch_noise.secret_normal, secret)
         (seeded,) = ctx.generator.spawn(1)
-        return cls(seeded.random, seeded.standard_normal, secret)
+        return cls(seeded.random, partial(_seeded_normal, seeded), secret)
 
     def seed_user_code(self, loader: Any) -> None:
         """Makes dropout and the loader's augmentation secret too, in a real silo.
@@ -49,6 +50,12 @@ class RandomSource:
         state = torch.get_rng_state()
         state.numpy().view(np.uint64)[TWISTER] = _secret_words(TWISTER.stop - TWISTER.start)
         torch.set_rng_state(state)
+
+
+def _seeded_normal(
+    generator: np.random.Generator, shape: Sequence[int], deviation: float, dtype: torch.dtype, device: torch.device
+) -> torch.Tensor:
+    return torch.from_numpy(generator.standard_normal(tuple(shape))).mul_(deviation).to(dtype).to(device)
 
 
 def _secret_words(count: int) -> NDArray[np.uint32]:

@@ -20,6 +20,7 @@ from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.noise import grid_step
 from umbel.privacy.rdp_accountant import Allowance
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, passes_of
@@ -49,6 +50,7 @@ class RoundNoise:
         self._counter = call_of(ctx).counter
         self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
         self._multiplier = calibrate_noise(batches.rate, max(1, self._planned), terms)
+        self._deviation = self._multiplier * terms.clip
         self._done = 0
 
     def __str__(self) -> str:
@@ -69,9 +71,14 @@ class RoundNoise:
         return [self._draw_like(parameter) for parameter in parameters]
 
     def _draw_like(self, parameter: Tensor) -> Tensor:
-        standard_deviation = self._multiplier * self._terms.clip
-        noise = torch.from_numpy(self._random_source.normal(parameter.numel())).mul_(standard_deviation)
-        return noise.to(torch.promote_types(parameter.dtype, torch.float32)).to(parameter.device).view(parameter.shape)
+        dtype = torch.promote_types(parameter.dtype, torch.float32)
+        return self._random_source.normal(parameter.shape, self._deviation, dtype, parameter.device)
+
+    def round_to_grid(self, noisy_sum: Tensor) -> None:
+        """Removes the last digits in place; see `grid_step`. A simulation has nothing to hide, and keeps them."""
+        if self._random_source.secret:
+            step = grid_step(self._deviation)
+            noisy_sum.mul_(1 / step).round_().mul_(step)
 
     def confirm_applied(self) -> None:
         """Records the noise multiplier, without which the silo refuses to send the update. Raises Unsupported."""
@@ -135,6 +142,7 @@ class PrivateTraining:
         # Only now is the step counted, since `iter_chunks` may have refused it.
         for parameter, total, noise in zip(trained, totals, self._noise.draw_for_step(trained), strict=True):
             total += noise
+            self._noise.round_to_grid(total)
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
             # Dividing by the actual size would reveal how many examples were sampled.

@@ -1,0 +1,73 @@
+"""The readers of tables, on damaged files of each format that they parse themselves."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import gzip
+import io
+import tempfile
+import zipfile
+from pathlib import Path
+
+import pandas as pd
+import pytest
+from fuzz.harness import EDITS, Edit, damage, harness
+from hypothesis import given
+from hypothesis import strategies as st
+from unit.tables import test_sheets as sheets
+
+from umbel.tables.errors import TableError
+from umbel.tables.table import Table
+
+TEXT = b'id;x;note\r\n1;5,0;"a;b"\r\n2;7;2020-01-31\r\n3;4;\r\n'
+WORKBOOKS = {"xlsx": sheets.write_xlsx, "xlsb": sheets.write_xlsb, "ods": sheets.write_ods, "xls": sheets.write_xls}
+FORMATS = ["csv", "txt", "csv.gz", "parquet", *WORKBOOKS]
+
+
+@functools.cache
+def make_valid_file(suffix: str) -> bytes:
+    if suffix == "parquet":
+        return pd.DataFrame({"id": [1, 2, 3], "x": [5, 7, 4]}).to_parquet()
+    if suffix not in WORKBOOKS:
+        return {"csv": TEXT, "txt": TEXT.decode().encode("utf-16"), "csv.gz": gzip.compress(TEXT, mtime=0)}[suffix]
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, f"table.{suffix}")
+        WORKBOOKS[suffix](path, sheets.RECORDS)
+        return path.read_bytes()
+
+
+def damage_file(valid: bytes, part: int | None, edits: list[Edit]) -> bytes:
+    """Damages one ``part`` of an archive, whose checksums would hide that from the parser; None: the whole file."""
+    if not valid.startswith(b"PK"):
+        return damage(valid, edits)
+    packed = io.BytesIO()
+    with zipfile.ZipFile(io.BytesIO(valid)) as source, zipfile.ZipFile(packed, "w") as target:
+        # No time gets into the archive, so that it is the same in every run.
+        names = [name for name in source.namelist() if not name.startswith(("docProps", "xl/theme"))]
+        for index, name in enumerate(names):
+            is_hit = part is not None and part % len(names) == index
+            content = damage(source.read(name), edits if is_hit else [])
+            target.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED)
+    return damage(packed.getvalue(), edits if part is None else [])
+
+
+def read(folder: Path, suffix: str, content: bytes) -> list[float]:
+    path = folder / f"table.{suffix}"
+    path.write_bytes(content)
+    with Table.open(path, {"id": {}, "x": {}}, {}) as table:
+        return [value for batch in table.batches() for value in batch["x"].tolist()]
+
+
+@pytest.mark.parametrize("suffix", FORMATS)
+def test_the_undamaged_file_is_read(tmp_path: Path, suffix: str) -> None:
+    assert read(tmp_path, suffix, damage_file(make_valid_file(suffix), None, [])) == [5, 7, 4]
+
+
+@pytest.mark.parametrize("suffix", FORMATS)
+@harness
+@given(part=st.sampled_from([None, *range(7)]), edits=EDITS)
+def test_damaged_files(tmp_path, suffix, part, edits) -> None:
+    content = damage_file(make_valid_file(suffix), part, edits)
+    with contextlib.suppress(TableError):
+        assert all(isinstance(value, float) for value in read(tmp_path, suffix, content))
