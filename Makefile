@@ -51,7 +51,7 @@ run: .venv/.run  ## set up, then ten silos train on handwritten digits over mutu
 SYSTEM := (api or cluster or slurm or system)
 LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
-SLOW := tests/fuzz tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
+SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
         $(addprefix tests/unit/,analytics faults frameworks secure_aggregation operator/promises simulation tables)
 SMOKE := tests/examples tests/script tests/test_parts.py
 ADAPTERS := tests/unit/frameworks tests/flower
