@@ -142,7 +142,8 @@ def ghost() -> None:
 
     loader = DataLoader(TensorDataset(torch.randn(5120, 784), torch.randint(10, (5120,))), 256)
     by_loss = partial(by_umbel, client(wide, loader, 0.1), NoiseTerms("Example", 1.0, DELTA, 1.0, 1, 0))
-    theirs, own = (min(cpu_seconds(call) for _ in range(2)) for call in (by_ghost_clipping, by_loss))
+    turns = [(cpu_seconds(by_ghost_clipping), cpu_seconds(by_loss)) for _ in range(3)]
+    theirs, own = map(min, zip(*turns, strict=True))
     print("CPU ms of a step, batches of 256 | Opacus, ghost clipping | federate_loss")
     print(f"wide mlp | {1000 * theirs / len(loader):.0f} | {1000 * own / len(loader):.0f} ({own / theirs:.2f} x)")
 

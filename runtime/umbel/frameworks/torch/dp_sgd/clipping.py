@@ -30,16 +30,19 @@ log = logging.getLogger("umbel.client")
 # Limits for the memory of one microbatch.
 MAX_GRADIENT_VALUES = 1 << 22
 MAX_UNITS = 256
+# Half of the Poisson batches of about 256 would need a second pass for a few units. A silo allows so many more. A
+# simulation does not, since that changes the last bits of its sums.
+SPARE_UNITS = 64
 MAX_ACTIVATIONS = 1 << 24  # values that are saved for the backward pass
 
 Loss = Callable[[nn.Module, Any], Any]
 
 
-def choose_microbatch_size(module: nn.Module, first: UnitGroup, persons: bool) -> int:
+def choose_microbatch_size(module: nn.Module, first: UnitGroup, persons: bool, spare_units: int = 0) -> int:
     """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
     leaves = tree_leaves([stack.batches for stack in first.stacks])
     input_values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
-    max_units = _max_full_gradients(module) if persons else MAX_UNITS
+    max_units = _max_full_gradients(module) if persons else MAX_UNITS + spare_units
     return max(1, min(max_units, MAX_ACTIVATIONS // max(1, input_values)))
 
 
@@ -55,7 +58,10 @@ class ClippedGradients:
     ``vectorized``: whether vmap is used; it becomes False when that fails.
     """
 
-    def __init__(self, module: nn.Module, loss: Loss, clip: float, vectorized: bool = True) -> None:
+    def __init__(
+        self, module: nn.Module, loss: Loss, clip: float, vectorized: bool = True, spare_units: int = 0
+    ) -> None:
+        self._max_units = MAX_UNITS + spare_units
         self._module = module
         self._loss = loss
         self._clip = clip
@@ -130,7 +136,7 @@ class ClippedGradients:
                 plan = GhostPlan((), plan.activations)
             materialized = sum(parameter.numel() for parameter in set(self.parameters) - plan.weights)
             limits = (MAX_GRADIENT_VALUES // max(1, materialized), MAX_ACTIVATIONS // max(1, plan.activations))
-            chunk_size = max(1, min(MAX_UNITS, *limits))
+            chunk_size = max(1, min(self._max_units, *limits))
             for start in range(0, len(stack.indices), chunk_size):
                 chunk = slice(start, start + chunk_size)
                 if self._can_vmap(stack, chunk) and (gradients := self._vmap_gradients(stack, chunk, plan)) is not None:

@@ -8,7 +8,8 @@ copy of the module, never fails, and gives only remarks: what a silo sends does 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable
 from copy import deepcopy
 from typing import Any
 
@@ -103,22 +104,27 @@ class _Trial:
 
     def compare(self, items: list[Any]) -> list[Remark]:
         """A gradient that is not finite gives no remark, since every comparison with it is false."""
-        gradient_sum = torch.zeros(())
+        sums = [torch.zeros_like(parameter) for parameter in self._parameters]
         norm_sum = 0.0
         for item in items:
-            gradient = self._gradient([item])
-            gradient_sum = gradient_sum + gradient
-            norm_sum = norm_sum + float(gradient.norm())
-        batch_gradient = self._gradient(items)
-        if norm_sum < 1e-4 * float(batch_gradient.norm()):
+            gradients = self._compute_gradients([item])
+            norm_sum += _norm(gradients)
+            for total, gradient in zip(sums, gradients, strict=True):
+                total += gradient
+        batch_gradients = self._compute_gradients(items)
+        if norm_sum < 1e-4 * _norm(batch_gradients):
             return [COMPARES]
         # The factor 1 fits a loss that is a sum, and the batch size one that is a mean.
-        errors = (float((batch_gradient * factor - gradient_sum).norm()) for factor in (1, len(items)))
+        pairs = list(zip(sums, batch_gradients, strict=True))
+        errors = (_norm(total.sub(gradient, alpha=factor) for total, gradient in pairs) for factor in (len(items), 1))
         return [DIFFERS] if all(error > TOLERANCE * norm_sum for error in errors) else []
 
-    def _gradient(self, items: list[Any]) -> Tensor:
+    def _compute_gradients(self, items: list[Any]) -> list[Tensor]:
         self._reseed()
         batch = self._collate(items)
         with self._mode:
-            gradients = compute_gradients(self._loss(self._module, batch).sum(), self._parameters)
-        return torch.cat([gradient.flatten().cpu() for gradient in gradients])
+            return compute_gradients(self._loss(self._module, batch).sum(), self._parameters)
+
+
+def _norm(parts: Iterable[Tensor]) -> float:
+    return math.sqrt(sum(float(part.norm()) ** 2 for part in parts))

@@ -12,7 +12,7 @@ from torch import nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, choose_microbatch_size
+from umbel.frameworks.torch.dp_sgd.clipping import SPARE_UNITS, ClippedGradients, Loss, choose_microbatch_size
 from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
@@ -40,14 +40,18 @@ class DeclaredTraining:
     ) -> None:
         terms = call_of(ctx).dp_sgd
         random_source = RandomSource.of(ctx, terms is not None and terms.secret)
+        self._spare_units = SPARE_UNITS if random_source.secret else 0
         self.batches = UnitBatches(
-            loader, persons, random_source, lambda first: choose_microbatch_size(module, first, bool(persons))
+            loader,
+            persons,
+            random_source,
+            lambda first: choose_microbatch_size(module, first, bool(persons), self._spare_units),
         )
         if terms is not None and persons is None:
             refuse_repeated_rows(loader.dataset, indices_of(loader))
         self.noise = None if terms is None else RoundNoise(ctx, terms, random_source, self.batches, length)
         self._clip = math.inf if terms is None else terms.clip
-        self._gradients = ClippedGradients(module, loss, self._clip)
+        self._gradients = ClippedGradients(module, loss, self._clip, spare_units=self._spare_units)
         self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
         self._module = module
         self._loss = loss
@@ -78,7 +82,7 @@ class DeclaredTraining:
             raise refusals.refusal(refusals.NOTHING_TRAINED)
         for parameter in self._trainable - optimized:
             parameter.requires_grad_(False)
-        self._gradients = ClippedGradients(self._module, self._loss, self._clip)
+        self._gradients = ClippedGradients(self._module, self._loss, self._clip, spare_units=self._spare_units)
 
     def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[UnitGroup]]) -> None:
         """Takes one step for each batch, also for an empty one. Raises Unsupported."""

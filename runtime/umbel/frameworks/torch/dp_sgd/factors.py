@@ -171,9 +171,9 @@ class Factors:
 
     def add_to(self, total: Tensor, counted: Tensor, scales: Tensor) -> None:
         """Adds the gradients of the ``counted`` examples, each multiplied by one of the ``scales``."""
-        counted = counted.to(total.device)
-        inputs = self.inputs[counted]
-        scaled = self.output_gradients[counted] * scales.to(total)[:, None, None]
+        rows = slice(None) if counted.all() else counted.to(total.device)  # a mask would copy them
+        inputs = self.inputs[rows]
+        scaled = self.output_gradients[rows] * scales.to(total)[:, None, None]
         if self.inputs.dim() == 2:  # an embedding
             total.index_add_(0, inputs.flatten(), scaled.flatten(0, 1))
         else:

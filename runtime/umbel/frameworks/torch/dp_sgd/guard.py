@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.optim.lr_scheduler import ReduceLROnPlateau
@@ -77,7 +78,10 @@ def _parameters_of(optimizer: torch.optim.Optimizer) -> list[Tensor]:
 
 def _are_equal(current: Tensor, expected: Tensor) -> bool:
     expected = expected.to(current.device, current.dtype)
-    if torch.equal(current, expected):
+    is_plain = type(current) is Tensor and (current.dtype, current.layout) == (torch.float32, torch.strided)
+    # This runs in every step, and NumPy compares several times as fast.
+    equal = np.array_equal if is_plain and current.is_cpu else torch.equal
+    if equal(current, expected):
         return True
     # The slower comparison takes NaN as equal to NaN.
     return bool(current.shape == expected.shape and torch.allclose(current, expected, rtol=0, atol=0, equal_nan=True))
