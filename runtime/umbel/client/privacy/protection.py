@@ -14,6 +14,7 @@ from umbel.aggregation.release import Reducer
 from umbel.client.connection import messages
 from umbel.client.connection.current_link import Link
 from umbel.client.privacy import privacy_file
+from umbel.client.privacy.own_baselines import OwnBaselines
 from umbel.client.privacy.silo_aggregation import PlainAggregation, SiloAggregation
 from umbel.client.reporting import notices, sent_rounds
 from umbel.client.reporting.explanations import too_few_for_results
@@ -81,6 +82,7 @@ class Protection:
         self._file = file
         self._approved = approved
         self.silo = silo
+        self.baselines = OwnBaselines(approved, silo, state)
         self._state = state
         self._notes_rounds = notes_rounds
         self._pod_messages = pod_messages
@@ -284,6 +286,8 @@ class Protection:
                 self._upload_note.write()
             except OSError as error:
                 return self._decline_uncharged(running, error)
+        if isinstance(reply, pb.Evaluation):
+            await self.baselines.add_to(reply, running.task)
         if isinstance(reply, pb.Evaluation) and self.by_silo:
             return self._withhold_small_metrics(running, reply)
         if not isinstance(reply, pb.Decline):
