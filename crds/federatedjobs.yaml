@@ -2821,8 +2821,8 @@ spec:
                     format: int64
                   timeoutSeconds:
                     description: Time from the opening of a round to its deadline. An absent silo is waited
-                      for a tenth of it. Raising it extends the open round; lowering it applies from the
-                      next one.
+                      for about one round, and at most this long. Raising it extends the open round; lowering
+                      it applies from the next one.
                     type: integer
                     minimum: 1
                     maximum: 604800
@@ -3517,10 +3517,6 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
-                        - rule: self == oldSelf
-                          message: cannot change once the job exists; apply a new job, which may continue
-                            this one with spec.continueFrom
-                          reason: FieldValueForbidden
                         default: {}
                       limits:
                         description: What may be used at most, by resource.
@@ -3534,10 +3530,6 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
-                        - rule: self == oldSelf
-                          message: cannot change once the job exists; apply a new job, which may continue
-                            this one with spec.continueFrom
-                          reason: FieldValueForbidden
                         default: {}
                     default: {}
                   uploadMemory:
@@ -3830,6 +3822,15 @@ spec:
                   0.5.
                 type: string
                 maxLength: 16
+              answeredBy:
+                description: >-
+                  The server's process that last answered the operator, as its pod's uid and restart count.
+                type: string
+                maxLength: 80
+              hubNamespace:
+                description: Where the operator's Lease is, which tells whether this status is up to date.
+                type: string
+                maxLength: 63
               originalUid:
                 description: The uid that the job had before `umbel hub restore`. Its volumes and clients
                   keep it.

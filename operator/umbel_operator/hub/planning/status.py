@@ -13,6 +13,7 @@ from umbel.manifest.checks.risks import risks
 from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, seconds, shortened, timestamp
+from umbel_operator.health import HUB_NAMESPACE
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer
 from umbel_operator.hub.planning import silo_table
@@ -22,13 +23,14 @@ from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.plan import RecordEvent
 from umbel_operator.hub.planning.server_pod import PodState
+from umbel_operator.hub.planning.silence import ANSWERED_BY, last_answering_process
 from umbel_operator.hub.planning.timeouts import refuse_edits
 from umbel_operator.hub.round_times import is_same_time
 from umbel_operator.hub.silos.participants import SiloStatus, named, reasons_in, summary
 from umbel_operator.hub.silos.waiting import causes
 from umbel_operator.hub.view import JobView
 
-KEPT = 20  # rounds in the history
+HISTORY_ROUNDS = 20
 COMMITTED = "Committed"  # as in the server's records
 ANNOUNCED = (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY)
 # The reasons for which a silo of a healthy job is not ready.
@@ -57,7 +59,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     answer = server.status or {}
     initial = answer.get("initial") or {}
     rows = silo_table.rows(view)
-    conditions = [*_conditions(view, pod, waiting, before), *_blocked(view)]
+    conditions = [*_conditions(view, pod, waiting, before), *_outside_interference(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
     conditions += _edits_without_effect(view)
     round_ = _round(job, answer, before.get("round") or {}, ended="completionTime" in before)
@@ -71,7 +73,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     if stage.outcome is not None:
         status["completionTime"] = timestamp(stage.outcome.at)
     for name, value in (
-        ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
+        ("history", [_record(entry) for entry in answer.get("history", [])[-HISTORY_ROUNDS:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
         ("initialMetrics", _metrics({"evaluate": initial.get("evaluate", {})}) or before.get("initialMetrics")),
         ("gains", answer.get("gains") or before.get("gains")),
@@ -82,6 +84,8 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("silos", _silos(view.silos, stage, before, answer, rows)),
         ("silosNotReady", _not_ready(view)),
         ("endpoint", view.url or before.get("endpoint")),
+        (ANSWERED_BY, last_answering_process(obj, view.observed) if stage.server_runs else None),
+        (HUB_NAMESPACE, view.settings.namespace if stage.outcome is None else None),
     ):
         if value:
             status[name] = value
@@ -147,7 +151,7 @@ def _not_ready(view: JobView) -> dict[str, int]:
     return causes(waited_for if view.stage.waits else view.silos, busy)
 
 
-def _blocked(view: JobView) -> Iterable[Condition]:
+def _outside_interference(view: JobView) -> Iterable[Condition]:
     """Reports what others have done to the objects of a running job, and what the hub cannot mend. A job that had not
     begun fails if its names are taken."""
     if view.stage.outcome is not None:
@@ -170,9 +174,9 @@ def _blocked(view: JobView) -> Iterable[Condition]:
 def announcements(before: Object, after: Object) -> list[RecordEvent]:
     """Returns an Event for each condition that has changed, for each new warning, and if finished rounds were lost."""
     events = []
-    had, has = ((status.get("round") or {}).get("number", 0) for status in (before, after))
-    if has < had:
-        lost = f"{had} rounds had been committed, and the server has {has}: its volume was replaced"
+    rounds_before, rounds_now = ((status.get("round") or {}).get("number", 0) for status in (before, after))
+    if rounds_now < rounds_before:
+        lost = f"{rounds_before} rounds had been committed, and the server has {rounds_now}: its volume was replaced"
         events.append(RecordEvent("Warning", reasons.PROGRESS_LOST, lost))
     old = before.get("conditions")
     for condition in after["conditions"]:
@@ -182,6 +186,8 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
             events.append(RecordEvent("Normal", condition["reason"], condition["message"]))
         elif condition["reason"] == reasons.SERVER_TOO_OLD and not same:
             events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
+        elif condition["reason"] == reasons.SERVER_NOT_ANSWERING and "completionTime" in after:
+            continue  # the job has ended, so the operator needs no more answers
         elif condition["reason"] == reasons.SOME_NOT_READY:
             if "completionTime" not in after and _has_new_trouble(condition, was):
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
@@ -230,11 +236,10 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
         yield Condition(reasons.SUSPENDED, "True", reasons.SUSPENDED, "spec.suspend is set")
     elif find(before.get("conditions"), reasons.SUSPENDED):
         yield Condition(reasons.SUSPENDED, "False", "Resumed", "")
-    yield _server_ready(stage, server, pod)
+    yield _server_ready(view, pod)
     yield _silos_ready(stage, silos, job.spec.pool)
-    # With the fewest silos that a job may have, its quorum is no choice of the author's.
-    has_least_quorum = job.spec.rounds.quorum == job.spec.least_cohort
-    avoidable = [risk for risk in risks(job) if not (has_least_quorum and risk.field == "spec.rounds.quorum")]
+    # A full quorum is the author's choice. If it holds up a round, the condition Progressing says so then.
+    avoidable = [risk for risk in risks(job) if risk.field != "spec.rounds.quorum"]
     if avoidable:
         yield Condition(SETTINGS_AT_RISK, "True", "RiskySettings", "\n".join(map(str, avoidable)))
     output = (server.status or {}).get("output")
@@ -291,6 +296,11 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
     answer = server.status
     if answer is None and pod.reason == reasons.VERSION_MISMATCH:
         return Condition(type_, "False", pod.reason, pod.message)
+    if view.silence is not None and view.silence.keeps_status:
+        return _as_before(view, type_)
+    if view.silence is not None and view.silence.is_reported:
+        message = "the server runs, but does not answer the operator, so this status may lack the latest rounds"
+        return Condition(type_, "True", reasons.SERVER_NOT_ANSWERING, message)
     if answer is None:
         return Condition(type_, "True", reasons.STARTING, f"the server: {pod.message}")
     if answer["reason"] == WAITING_FOR_MEMBER_LIST:
@@ -307,12 +317,25 @@ def _why_stopped(stage: JobStage) -> str:
     return reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
 
 
-def _server_ready(stage: JobStage, server: ServerAnswer, pod: PodState) -> Condition:
+def _as_before(view: JobView, type_: str) -> Condition:
+    previous = find(view.obj["status"]["conditions"], type_)
+    return Condition(type_, previous["status"], previous["reason"], previous["message"])
+
+
+def _server_ready(view: JobView, pod: PodState) -> Condition:
     type_ = reasons.SERVER_READY
+    stage = view.stage
+    server = view.observed.server
     if not stage.server_runs:
         return Condition(type_, "False", _why_stopped(stage), "it is scaled to zero")
     if server.status is not None:
         return Condition(type_, "True", reasons.REACHABLE, "")
+    if view.silence is not None and view.silence.keeps_status:
+        return _as_before(view, type_)
+    if view.silence is not None and view.silence.is_reported:
+        fault = f"its admin port does not answer ({server.error or 'no address'})"
+        remedy = "check the network from the operator to port 9443 of its pod, and whether it is overloaded"
+        return Condition(type_, "False", reasons.SERVER_NOT_ANSWERING, f"{fault}; {remedy}")
     if pod.reason == reasons.STARTING and server.error:
         words = f"its admin port does not answer: {server.error}; if this lasts, {SILENT_CAUSES}"
         return Condition(type_, "False", pod.reason, f"{pod.message}; {words}")
@@ -350,14 +373,14 @@ def _silos(
     return {"ready": ready, "total": total, "summary": f"{ready}/{total}"} | ({"rows": rows} if rows else {})
 
 
-def _privacy(view: JobView, said: Mapping[str, Any]) -> dict[str, Any]:
-    """``said``: what the server has reported last. A silo that has not said that it pins its peers trusts the hub."""
-    found = {name: said[name] for name in PRIVACY if said.get(name) not in (None, "")}
+def _privacy(view: JobView, reported: Mapping[str, Any]) -> dict[str, Any]:
+    """``reported``: the server's last values. A silo that has not said that it pins its peers trusts the hub."""
+    privacy = {name: reported[name] for name in PRIVACY if reported.get(name) not in (None, "")}
     if view.job.spec.privacy.secure_aggregation is not None:
         clients = [view.observed.clients.get(view.client(silo.participant.name)) or {} for silo in view.silos]
         pinned = all(is_true((client.get("status") or {}).get("conditions"), "PeersPinned") for client in clients)
-        found["peers"] = "Pinned" if pinned else "Hub"
-    return found
+        privacy["peers"] = "Pinned" if pinned else "Hub"
+    return privacy
 
 
 def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, Any], *, ended: bool) -> dict[str, Any]:
@@ -385,7 +408,7 @@ def _committed(answer: Mapping[str, Any], otherwise: int) -> int:
 
 def _record(entry: Mapping[str, Any]) -> dict[str, Any]:
     members = ("invited", "full", "partial", "declined", "timedOut", "lost", "rejected")
-    kept = {
+    fields = {
         "round": entry["round"],
         "attempt": entry["attempt"],
         "outcome": entry["outcome"],
@@ -402,7 +425,7 @@ def _record(entry: Mapping[str, Any]) -> dict[str, Any]:
         "bytesUp": entry["bytesUp"],
         "bytesDown": entry["bytesDown"],
     }
-    return {name: value for name, value in kept.items() if value not in (None, "", {}, [])}
+    return {name: value for name, value in fields.items() if value not in (None, "", {}, [])}
 
 
 def _clipped(phases: Mapping[str, Mapping[str, int]]) -> dict[str, int]:
@@ -428,7 +451,7 @@ def released_model(obj: Object, job: FederatedJob, server: ServerAnswer, stage: 
     if not model or model["round"] != _committed(answer, model["round"]):
         return (obj.get("status") or {}).get("model") or {}  # the model's round is not released yet
     meta = obj["metadata"]
-    found = {
+    location = {
         "round": model["round"],
         "digest": model["digest"],
         "volume": names.model_volume(meta["name"], names.job_uid(obj)),
@@ -436,7 +459,7 @@ def released_model(obj: Object, job: FederatedJob, server: ServerAnswer, stage: 
     }
     best = model.get("best")
     if best:
-        found["best"] = {**best, "path": best["path"].removeprefix("/state/")}
+        location["best"] = {**best, "path": best["path"].removeprefix("/state/")}
     if (answer.get("output") or {}).get("written"):
-        found["uri"] = job.spec.model.output.uri
-    return found
+        location["uri"] = job.spec.model.output.uri
+    return location
