@@ -4,7 +4,8 @@
 
 Eight hospitals train for 80 rounds with a timeout of four hours. One needs three hours a round, and the others 15 to 30
 minutes. Each link drops for 6 minutes every 25 hours and for 2.5 hours once a month, and the server restarts every six
-days. The hospitals decide by the client's own function whether to keep their work.
+days. The hospitals decide by the client's own function whether to keep their work. In the rows with DP-SGD the server
+restarts twice a day, and the hospitals count their trainings but add no noise.
 """
 
 from __future__ import annotations
@@ -31,11 +32,18 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=10, help="how many jobs to average over")
     parser.add_argument("--masks", action="store_true", help="with secure aggregation")
     options = parser.parse_args()
-    print("| clients | hours of training thrown away | missing updates | rounds without the largest silo | days |")
-    print("|---|---|---|---|---|")
-    for title, study in (("that train again", weeks.Study(keeps_work=False)), ("that keep their work", weeks.Study())):
+    private = {"dp_sgd": True, "between_restarts": weeks.DAY / 2}
+    studies = {
+        "that train again": weeks.Study(keeps_work=False),
+        "that keep their work": weeks.Study(),
+        "with DP-SGD, of release 0.6.0": weeks.Study(**private, repeats_for_free=False),
+        "with DP-SGD": weeks.Study(**private),
+    }
+    print("| clients | hours of training lost | missing updates | rounds without the largest silo | days | rounds |")
+    print("|---|---|---|---|---|---|")
+    for title, study in studies.items():
         jobs = [play(study, seed, masks=options.masks) for seed in range(options.seeds)]
-        columns = ("hours_thrown_away", "missing_updates", "rounds_without_largest", "days")
+        columns = ("hours_thrown_away", "missing_updates", "rounds_without_largest", "days", "rounds")
         print("|", title, *(f"| {mean(getattr(job, column) for job in jobs):.1f}" for column in columns), "|")
 
 

@@ -48,6 +48,6 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     write(f"\n{find_accelerator().name}\n{platform.platform()}, Python {platform.python_version()}, {versions}\n")
     write("| job | result | largest difference from the run without Umbel | seconds |\n|---|---|---|---|")
     for report in reports:
-        job = report.nodeid.rpartition("[")[2].removesuffix("]")
+        job = report.nodeid.rpartition("::test_")[2].rpartition("[")[2].removesuffix("]")
         difference = dict(report.user_properties).get("difference", "")
         write(f"| {job} | {report.outcome} | {difference} | {report.duration:.0f} |")

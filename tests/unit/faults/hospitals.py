@@ -20,7 +20,7 @@ from umbel.client.usercode.memory import Buffers
 from umbel.client.work import reuse
 from umbel.client.work.running_task import RunningTask
 from umbel.client.work.transfer import Transfer
-from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.privacy.terms import JobTerms, PrivacyFile, noise_of
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.secure_aggregation.silo import UPDATES, token_of
@@ -88,7 +88,9 @@ class Hospital:
 
         def join(server) -> int:
             self.session = number
-            server.join(ev.Joined(self.name, number, self.examples, reconnected=True), self._protection.features)
+            for_free = self._world.study.repeats_for_free
+            joined = ev.Joined(self.name, number, self.examples, reconnected=True, repeats_for_free=for_free)
+            server.join(joined, self._protection.features)
             return number
 
         if self._world.now < self._link_is_down_until or self._world.reach(join) is None:
@@ -129,8 +131,18 @@ class Hospital:
         can_reuse = self._work is not None and reuse.can_reuse(reuse.EarlierWork(self._work.task), task)
         if not is_repeated and not (self._keeps_work and can_reuse):
             self._stop_unfinished_work()
+            if task.phase == pb.TRAIN and self._has_spent_budget():
+                self._running = None
+                declined = ev.Declined(self.name, task.round, task.attempt, False, "DECLINE_BUDGET_SPENT")
+                self._world.reach(lambda server: server.feed(declined))
+                return
             self._start_work(task)
         self._send_if_ready()
+
+    def _has_spent_budget(self) -> bool:
+        """Under DP-SGD a hospital only counts its trainings, as a client does. It adds no noise."""
+        noise = noise_of(self._world.setting.job)
+        return noise is not None and len(self.trainings) >= noise.plan.trainings
 
     def _start_work(self, task: pb.Task) -> None:
         seconds = self._seconds if task.phase == pb.TRAIN else EVALUATION_SECONDS

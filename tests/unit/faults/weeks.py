@@ -47,6 +47,8 @@ class Study:
     outages: tuple[tuple[float, float], ...] = ((25 * HOUR, 6 * MINUTE), (30 * DAY, 2.5 * HOUR))
     between_restarts: float | None = 6 * DAY
     keeps_work: bool = True
+    dp_sgd: bool = False
+    repeats_for_free: bool = True  # False for clients of release 0.6.0
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,7 @@ class Losses:
     missing_updates: int
     rounds_without_largest: int
     days: float
+    rounds: int
     model: bytes
 
 
@@ -128,6 +131,8 @@ class Weeks(World):
         self.server_type = partial(WeeksServer, self)
         rounds = {"total": study.rounds, "timeoutSeconds": int(study.timeout), "quorum": study.quorum}
         privacy = {"secureAggregation": "Quorum"} if folder else {}
+        if study.dp_sgd:
+            privacy["differentialPrivacy"] = {"unit": "Example", "epsilon": 3, "delta": 1e-6, "clip": 1}
         the_job = job(study.silos, rounds=rounds, privacy=privacy, activeDeadlineSeconds=int(365 * DAY))
         super().__init__(the_job, seed, Faults())
         self._weather = random.Random(f"outages/{seed}")  # the same outages, whatever the members do
@@ -138,6 +143,10 @@ class Weeks(World):
         return Hospital(name, self, seconds, rng, keeps_work=study.keeps_work)
 
     # ---- what members and the server use
+
+    @property
+    def study(self) -> Study:
+        return self._study
 
     @property
     def setting(self):
@@ -193,13 +202,15 @@ class Weeks(World):
         if self._study.between_restarts:
             self._now_and_then(self._study.between_restarts, self.restart_server)
         outcome = self.run(365 * DAY)
-        assert (outcome.phase, outcome.committed) == ("Complete", self._study.rounds), outcome
+        assert outcome.phase == "Complete", outcome
+        assert outcome.committed == self._study.rounds or outcome.reason == "BudgetSpent", outcome
         trainings = [training for hospital in self._members.values() for training in hospital.trainings]
         wasted = sum(min(it.ends_at, self.now) - it.began_at for it in trainings if not it.committed)
         return Losses(
             hours_thrown_away=wasted / HOUR,
             missing_updates=sum(self._study.silos - len(silos) for silos in self._cohorts),
             rounds_without_largest=sum(LARGEST not in silos for silos in self._cohorts),
+            rounds=outcome.committed,
             days=self.now / DAY,
             model=self.model.tobytes(),
         )

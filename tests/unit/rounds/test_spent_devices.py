@@ -83,7 +83,7 @@ def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
 
 @pytest.mark.parametrize(("mode", "updates_in_sum"), [("Synchronous", 1), ("Buffered", 2)])
 def test_only_in_buffered_mode_can_a_restarted_device_be_in_one_sum_twice(mode: str, updates_in_sum: int) -> None:
-    """The manual states this limit, and it is why the bound needs synchronous rounds."""
+    """The server cannot prevent this, so the device has to; see `umbel.privacy.upload_note`."""
     rounds = {"updates": 3, "overSelection": 2.0, "gatherSeconds": 0, "mode": mode}
     privacy = {**SMALL, "differentialPrivacy": {**NOISE, "maxParticipations": None}}
     unbounded = job(0, pool={"name": "phones"}, rounds=rounds, privacy=privacy, suspend=True)
