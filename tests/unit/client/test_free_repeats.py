@@ -1,0 +1,146 @@
+"""What a client pays for a repeated task, and what a restarted device declines."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+from unit.rounds.play import job
+
+import umbel
+from umbel.client.connection.training_member import TrainingMember
+from umbel.client.privacy.protection import Protection
+from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.sdk.call import call_of
+from umbel.server import messages
+from umbel.wire import umbel_pb2 as pb
+
+from .fakes import EAGER, Adding, FakeConnection, FakeServer, user_code
+
+BUDGET = {"epsilon": 1, "delta": 1e-6, "clip": 1}
+METRICS = [{"name": "accuracy", "min": 0, "max": 1}]
+DP_SGD = job(privacy={"differentialPrivacy": {"unit": "Example", **BUDGET}}, metrics=METRICS)
+
+
+class Claiming(Adding):
+    """A mock of the torch adapter, which only claims to train by DP-SGD. The metrics get their real noise."""
+
+    def check_dp_sgd(self, ctx):
+        return "no DP-SGD"
+
+    def fit(self, parameters, ctx):
+        if call_of(ctx).dp_sgd:
+            call_of(ctx).dp_sgd.noise_multiplier = 1.0
+        return super().fit(parameters, ctx)
+
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(4, {"accuracy": 0.5})
+
+
+@pytest.fixture
+def server() -> FakeServer:
+    return FakeServer({"w": np.zeros(3, np.float32)})
+
+
+@contextlib.asynccontextmanager
+async def run_client(server: FakeServer, state: Path, the_job=DP_SGD):
+    """Yields the session of a new client process."""
+    server.welcome = lambda: messages.welcome(1, the_job, "uid", server.epoch, {}, (server.down, server.up), ())
+    (state / "terms.json").write_text(PrivacyFile(JobTerms.of(the_job)).text)
+    protection = Protection(state / "terms.json", "s0", state)
+    member = TrainingMember(user_code(Claiming(), state), server.connect, EAGER, protection=protection)
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(member.run())
+        yield await server.joined()
+        running.cancel()
+
+
+def charged(state: Path) -> tuple[int, int]:
+    counts = json.loads((state / "budget.json").read_text())
+    return counts["trainings"], counts["evaluations"]
+
+
+async def evaluate(server: FakeServer, session, round_: int = 1) -> dict[str, float]:
+    session.say(server.task(round_, phase=pb.EVALUATE))
+    report = await server.evaluations.get()
+    assert (report.epoch, report.round, report.attempt, report.num_examples) == (server.epoch, round_, 1, 4)
+    return dict(report.metrics)
+
+
+async def restart_server(server: FakeServer, session):
+    server.epoch += 1
+    session.break_off()
+    return await server.joined()
+
+
+async def test_an_evaluation_is_sent_again_after_a_restart_of_the_client(server, tmp_path):
+    async with run_client(server, tmp_path) as session:
+        first = await evaluate(server, session)
+    async with run_client(server, tmp_path) as session:
+        assert await evaluate(server, session) == first
+        assert charged(tmp_path) == (0, 1)
+        await evaluate(server, session, round_=2)
+        assert charged(tmp_path) == (0, 2)
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"metrics": 1}'])
+async def test_a_damaged_evaluation_is_made_and_paid_again(server, tmp_path, content):
+    (tmp_path / "sent-evaluation.json").write_text(content)
+    async with run_client(server, tmp_path) as session:
+        await evaluate(server, session)
+    assert charged(tmp_path) == (0, 1)
+
+
+async def test_a_repeated_evaluation_keeps_the_training_of_the_next_round(server, tmp_path):
+    async with run_client(server, tmp_path) as session:
+        reports = []
+        for _ in range(2):
+            reports.append(await evaluate(server, session))
+            session.say(server.task(2))
+            await server.updates.get()
+            session = await restart_server(server, session)
+    assert reports[0] == reports[1]
+    assert charged(tmp_path) == (1, 1)
+
+
+async def test_a_restart_during_the_download_is_not_charged(server, tmp_path, monkeypatch):
+    downloading = asyncio.Event()
+
+    async def stall(*_):
+        downloading.set()
+        await asyncio.Event().wait()
+
+    async with run_client(server, tmp_path) as session:
+        monkeypatch.setattr(FakeConnection, "get_model", stall)
+        session.say(server.task(1))
+        await downloading.wait()
+        monkeypatch.undo()
+        session = await restart_server(server, session)
+        for round_ in (1, 2):
+            session.say(server.task(round_))
+            await server.updates.get()
+            assert charged(tmp_path) == (round_, 0)
+
+
+@pytest.mark.parametrize(("mode", "is_answered"), [("Buffered", False), ("Buffered", True), ("Synchronous", False)])
+async def test_a_device_declines_one_training_if_its_update_may_still_wait(server, tmp_path, mode, is_answered):
+    privacy = {"differentialPrivacy": {"unit": "Member", **BUDGET}, "minCohort": 3, "allowSmallCohort": True}
+    pool = job(0, pool={"name": "phones"}, rounds={"mode": mode, "updates": 3}, privacy=privacy)
+    if not is_answered:
+        server.answering.clear()
+    async with run_client(server, tmp_path, pool) as session:
+        session.say(server.task(1))
+        await server.updates.get()
+    async with run_client(server, tmp_path, pool) as session:
+        await evaluate(server, session)
+        if mode == "Buffered" and not is_answered:
+            session.say(server.task(2))
+            assert (await session.heard()).decline.reason == pb.DECLINE_NOT_ELIGIBLE
+            assert (await session.heard()).declare.num_examples  # which makes it eligible again
+        session.say(server.task(3))
+        header, _ = await server.updates.get()
+    assert header.round == 3

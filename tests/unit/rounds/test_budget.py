@@ -1,0 +1,81 @@
+"""Whose count of attempts ends a private job. Three rounds have a budget of four trainings and two evaluations."""
+
+from __future__ import annotations
+
+import pytest
+from unit.rounds.play import Play, job, last, of
+
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+
+SILOS = ("s0", "s1", "s2", "s3")
+
+
+def start(unit: str = "Example", old: str = "") -> Play:
+    privacy = {"differentialPrivacy": {"unit": unit, "epsilon": 3, "delta": 1e-6, "clip": 1}}
+    metrics = [{"name": "accuracy", "min": 0, "max": 1}]
+    return join(Play(job(rounds={"total": 3}, evaluation={"everyRounds": 3}, privacy=privacy, metrics=metrics)), old)
+
+
+def join(play: Play, old: str = "") -> Play:
+    for session, silo in enumerate(SILOS, 1):
+        play.tell(ev.Joined(silo, session, 10, repeats_for_free=silo != old))
+    return play
+
+
+def restart(play: Play, times: int, old: str = "") -> Play:
+    for _ in range(times):
+        play = join(play.restart(), old)
+    return play
+
+
+def finish_evaluation(play: Play) -> tuple[int, str, str]:
+    assert last(play.done, do.SendTask).exact
+    play.evaluate(*SILOS)
+    play.evaluated(accuracy=0.9)
+    return last(play.done, do.OpenEvaluation).round, play.phase, play.reason
+
+
+@pytest.mark.parametrize("unit", ["Example", "Person"])
+def test_restarts_do_not_end_a_job_whose_silos_count(unit: str) -> None:
+    play = start(unit)
+    for _ in range(3):
+        play = restart(play, 3)
+        play.updates(*SILOS)
+        play.committed()
+    play = restart(play, 3)
+    assert finish_evaluation(play) == (3, "Complete", "AllRoundsCommitted")
+    assert 2.999 < play.engine.view(play.now).epsilon <= 3
+
+
+@pytest.mark.parametrize(("unit", "old"), [("Member", ""), ("Example", "s3")])
+@pytest.mark.parametrize(("before", "after"), [(3, 0), (0, 3)])
+def test_otherwise_they_do_and_the_last_model_is_evaluated(unit: str, old: str, before: int, after: int) -> None:
+    play = restart(start(unit, old), before, old)
+    play.updates(*SILOS)
+    play.committed()
+    assert finish_evaluation(restart(play, after, old)) == (1, "Complete", "BudgetSpent")
+
+
+def test_the_last_model_is_evaluated_when_the_silos_have_spent_their_trainings() -> None:
+    play = start()
+    play.whole_round()
+    for silo in SILOS[:2]:
+        play.decline(silo, reason="DECLINE_BUDGET_SPENT")
+    assert finish_evaluation(play) == (1, "Complete", "BudgetSpent")
+
+
+def test_a_spent_job_without_a_budget_for_metrics_ends_at_once() -> None:
+    play = start("Member")
+    play.whole_round()
+    play = restart(play, 3 + 2)
+    assert (play.reason, of(play.done, do.OpenEvaluation)) == ("BudgetSpent", [])
+
+
+def test_a_spent_job_ends_even_if_no_silo_returns_to_evaluate() -> None:
+    play = start("Member")
+    play.whole_round()
+    play = restart(play, 2).restart()
+    play.wait(1000)
+    play.evaluated()
+    assert (play.phase, play.reason) == ("Complete", "BudgetSpent")
