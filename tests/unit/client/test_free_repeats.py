@@ -15,7 +15,7 @@ import umbel
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.privacy.protection import Protection
 from umbel.privacy.terms import JobTerms, PrivacyFile
-from umbel.sdk.call import call_of
+from umbel.sdk.context import call_of
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
 
