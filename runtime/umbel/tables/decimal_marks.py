@@ -21,6 +21,7 @@ from umbel.tables.errors import TableError, quoted
 from umbel.tables.notation import Notation, readings, with_marks
 from umbel.tables.source import Block, Cells, TableFile
 from umbel.tables.text_file import TextFile
+from umbel.tables.text_parts import TextParts
 
 # Where commas separate the cells, only text like "0,5" in quotes, or 1.500.000, can speak against a decimal point.
 AGAINST_POINTS = r'"[^",\n]*,\d[^",\n]*"|\.\d\d\d?\.\d{3}|' + "[\N{FULLWIDTH COMMA}\N{FULLWIDTH FULL STOP}]"
@@ -85,7 +86,7 @@ class DecimalMarks:
     def _by_delimiter(self) -> Notation | None:
         source = self._source
         has_commas = source.delimiter == "," and len(source.header) > 1  # a lone column needs no quotes around 1,500
-        if isinstance(source, TextFile) and has_commas and not source.contains(AGAINST_POINTS):
+        if isinstance(source, TextFile | TextParts) and has_commas and not source.contains(AGAINST_POINTS):
             return Notation(".", "since commas separate the cells")
         return None
 

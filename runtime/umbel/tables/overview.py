@@ -14,9 +14,10 @@ from umbel.tables.dates import date_text
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import TableError
 from umbel.tables.notation import plain
+from umbel.tables.reading import reading
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import Block, is_numeral
-from umbel.tables.table import Table, file_at, marks_of, reading, source_of
+from umbel.tables.table import Table, file_at, marks_of, source_of
 from umbel.tables.totals import TotalsRowCheck
 from umbel.tables.values import MISSING_KEYS, Converter, Values
 

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import re
+import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from urllib.parse import unquote
 
 import pyarrow as pa
 import pyarrow.parquet
 
-from umbel.tables.errors import TableError
+from umbel.tables.parts import list_table_files, read_partition, unlike_parts
+from umbel.tables.reading import reading
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import BLOCK_ROWS, Block, given_names, names_in, positions, up_to
-
-PART = re.compile(r"part[-._]\d.*\.parquet")
-NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
 
 
 class ParquetFile:
@@ -24,19 +21,16 @@ class ParquetFile:
     delimiter: str | None = None
 
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
-        self._parts = {part: _partition(part.relative_to(path)) for part in parts_of(path)}
+        self._parts = {part: read_partition(part.relative_to(path)) for part in list_table_files(path, settings)}
         names = {
-            part: list(dict.fromkeys([*pyarrow.parquet.read_schema(part).names, *own]))
-            if own
-            else pyarrow.parquet.read_schema(part).names
+            part: list(dict.fromkeys([*_read_names(part, path), *own])) if own else _read_names(part, path)
             for part, own in self._parts.items()
         }
         first = next(iter(names))
         self._stored: list[str] = names[first]
         other = next((part for part in names if {*names[part]} != {*self._stored}), None)
         if other:
-            both = f"{first.relative_to(path)} and {other.relative_to(path)}"
-            raise TableError("TableAmbiguous", f"{both} have different columns; keep only the parts of one table there")
+            raise unlike_parts(first.relative_to(path), other.relative_to(path), "columns")
         self.header = given_names(settings, len(self._stored)) or names_in(self._stored)
         self._places = positions(self.header, wanted)
         self._last_row = settings.last_row
@@ -60,26 +54,6 @@ class ParquetFile:
                     number += len(batch)
 
 
-def parts_of(path: Path) -> list[Path]:
-    """Returns the Parquet files of a folder and of its partitions, in order; or the file ``path`` itself."""
-    if not path.is_dir():
-        return [path]
-    entries = sorted(entry for entry in path.iterdir() if entry.name[0] not in "._")
-    chosen = (
-        entry for entry in entries if ("=" in entry.name if entry.is_dir() else entry.suffix.lower() == ".parquet")
-    )
-    return [part for entry in chosen for part in parts_of(entry)]
-
-
-def is_one_table(folder: Path, settings: TableSettings) -> bool:
-    """Whether the folder's Parquet files are parts. Files with other names could be versions of the same rows."""
-    parts = parts_of(folder)
-    if parts and (folder / "_delta_log").exists():
-        raise TableError("TableAmbiguous", "the files of a Delta table can hold deleted rows; export it as Parquet")
-    declared = settings.format == "parquet" or folder.suffix == ".parquet"
-    return bool(parts) and (declared or all(PART.fullmatch(part.name) for part in parts))
-
-
-def _partition(part: Path) -> dict[str, str]:
-    pairs = (folder.split("=", 1) for folder in part.parent.parts)
-    return {unquote(name): "" if value == NO_VALUE else unquote(value) for name, value in pairs}
+def _read_names(part: Path, table: Path) -> list[str]:
+    with contextlib.nullcontext() if part == table else reading(part.relative_to(table)):
+        return list(pyarrow.parquet.read_schema(part).names)

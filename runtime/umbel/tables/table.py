@@ -8,17 +8,12 @@ import graphlib
 import os
 import tempfile
 import weakref
-import zipfile
-import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
-from xml.etree import ElementTree
 
 import numpy as np
-import pyarrow as pa
 import xxhash
-from python_calamine import CalamineError
 
 from umbel.common.files import stamp, write_private
 from umbel.manifest.expressions.grammar import columns_in, parse_expression
@@ -30,13 +25,16 @@ from umbel.tables.errors import AbsentColumns, TableError
 from umbel.tables.expressions import UndefinedValue, evaluate
 from umbel.tables.later_columns import LaterColumns
 from umbel.tables.local_values import check_mapped_columns, converter_of
-from umbel.tables.parquet import ParquetFile, is_one_table, parts_of
+from umbel.tables.parquet import ParquetFile
+from umbel.tables.parts import PART, find_parts, is_one_table, list_table_files
 from umbel.tables.persons import PERSON, PersonNumbers
+from umbel.tables.reading import reading
 from umbel.tables.readstat import ReadstatFile, readstat_format
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import TableFile
 from umbel.tables.store import Batch, Store
 from umbel.tables.text_file import TextFile
+from umbel.tables.text_parts import TextParts
 from umbel.tables.totals import TotalsRowCheck
 from umbel.tables.values import categorized
 from umbel.tables.workbook import Workbook
@@ -44,7 +42,6 @@ from umbel.tables.workbook import Workbook
 SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
 READSTAT_SUFFIXES = (".sas7bdat", ".xpt", ".dta", ".sav", ".zsav")
 STARTS = {b"PAR1": "parquet", b"PK\x03\x04": "xlsx", b"\xd0\xcf\x11\xe0": "xlsx"}
-DAMAGED = (OSError, EOFError, zlib.error, zipfile.BadZipFile, ElementTree.ParseError, pa.ArrowException, CalamineError)
 DIGEST_FILE = "table-digest"
 CHANGED = "the table has changed since the job began; put the earlier file back, or start a new job"
 
@@ -66,8 +63,8 @@ class Table:
         with reading(path):
             self.path = file_at(path, settings)
         with reading(self.path):
-            self._stamp = _stamps(self.path)
-            self.digest = _digest_of(self.path)
+            self._stamp = _stamps(self.path, self.settings)
+            self.digest = _digest_of(self.path, self.settings)
             if digest not in (None, self.digest):
                 raise TableError("TableChanged", CHANGED)
         self.persons = 0  # their number, if the site names the column that identifies them
@@ -111,10 +108,10 @@ class Table:
     def check_unchanged(self) -> None:
         """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
         with reading(self.path):
-            now = _stamps(self.path)
+            now = _stamps(self.path, self.settings)
             if now == self._stamp:
                 return
-            if None in now.values() or _digest_of(self.path) != self.digest:
+            if None in now.values() or _digest_of(self.path, self.settings) != self.digest:
                 raise TableError("TableChanged", CHANGED)
         self._stamp = now
 
@@ -234,32 +231,35 @@ def table_of(ctx: QuestionContext) -> Table:
 
 
 def file_at(path: Path, settings: TableSettings) -> Path:
-    """Returns ``path``, or the only table in it if it is a folder that does not consist of Parquet parts."""
+    """Returns ``path``, or the only table in it if it is a folder that does not consist of parts."""
     if not path.is_dir():
         return path
     names = sorted(entry.name for entry in path.iterdir() if entry.name[0] not in ".~")
     # A .txt beside a table is a description, and a .zip beside it is what it was unpacked from.
     kinds = SUFFIXES, READSTAT_SUFFIXES, ".txt", ".zip"
     groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in kinds)
-    found = next(filter(None, groups), [])
-    is_alone = len(found) == 1 and parts_of(path) in ([], [path / found[0]])
-    if not is_alone and is_one_table(path, settings):
+    tables = next(filter(None, groups), [])
+    parts = find_parts(path, settings)
+    # Beside a lone table, text with another name than a part's is a README or an archive.
+    others = [file for file in parts.files if parts.is_parquet or PART.match(file.name)]
+    is_alone = len(tables) == 1 and others in ([], [path / tables[0]])
+    if not is_alone and is_one_table(path, parts, settings):
         return path
-    if len(found) == 1:
-        return file_at(path / found[0], settings)
-    only_parquet = all(name.lower().endswith(".parquet") for name in found)
-    if found:
-        remedy = "name one file" + (
-            ", or set `format: parquet` if they are the parts of one table" if only_parquet else ""
-        )
-        raise TableError("TableAmbiguous", f"the folder has several tables ({', '.join(found[:5])}); {remedy}")
-    remedy = "; set `format: parquet` to read its partitions" if parts_of(path) else ""
+    if len(tables) == 1:
+        return file_at(path / tables[0], settings)
+    setting = f"set `format: {'parquet' if parts.is_parquet else 'csv'}`"
+    if tables:
+        could_be_parts = {path / name for name in tables} <= set(parts.files)
+        remedy = "name one file" + (f", or {setting} if they are the parts of one table" if could_be_parts else "")
+        raise TableError("TableAmbiguous", f"the folder has several tables ({', '.join(tables[:5])}); {remedy}")
+    remedy = f"; {setting} to read its partitions, or its files without a suffix" if parts.files else ""
     raise TableError("TableUnreadable", f"the folder has no CSV, TSV, Parquet or xlsx file{remedy}")
 
 
 def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> TableFile:
     if path.is_dir():
-        return ParquetFile(path, wanted, settings)
+        reader = ParquetFile if find_parts(path, settings).is_parquet else TextParts
+        return reader(path, wanted, settings)
     with path.open("rb") as file:
         start = file.read(32)
     if not settings.format:
@@ -274,28 +274,9 @@ def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> Tab
 
 
 def marks_of(path: Path, source: TableFile, settings: TableSettings, numeric: Sequence[str] = ()) -> DecimalMarks:
-    if isinstance(source, TextFile | Workbook):  # the wanted columns have told which row is the header
+    if isinstance(source, TextFile | TextParts | Workbook):  # the wanted columns have told which row is the header
         return DecimalMarks(source, source.with_all_columns, settings.decimal, numeric)
     return DecimalMarks(source, lambda: source_of(path, (), settings), settings.decimal, numeric)
-
-
-@contextlib.contextmanager
-def reading(path: Path) -> Iterator[None]:
-    """Gives every fault of the block the file's name, and turns those of the libraries into a `TableError`."""
-    try:
-        yield
-    except TableError as error:
-        error.text = f"{path}: {error.text}"
-        raise
-    except UnicodeError:
-        text = "the text is not in the expected encoding; set `encoding`, or save the file as UTF-8"
-        raise TableError("TableUnreadable", f"{path}: {text}") from None
-    except MemoryError:
-        text = "it does not fit into memory; raise the limit, or save it as CSV or Parquet, which are read in parts"
-        raise TableError("TableTooLarge", f"{path}: {text}") from None
-    except DAMAGED as error:
-        cause = getattr(error, "strerror", None) or f"the file is damaged, or is no table ({error})"
-        raise TableError("TableUnreadable", f"{path}: {cause}") from None
 
 
 @contextlib.contextmanager
@@ -307,13 +288,13 @@ def _storing() -> Iterator[None]:
         raise TableError("TableTooLarge", text) from None
 
 
-def _stamps(path: Path) -> dict[Path, object]:
-    return {part: stamp(part) for part in parts_of(path)}
+def _stamps(path: Path, settings: TableSettings) -> dict[Path, object]:
+    return {part: stamp(part) for part in list_table_files(path, settings)}
 
 
-def _digest_of(path: Path) -> str:
+def _digest_of(path: Path, settings: TableSettings) -> str:
     digest = xxhash.xxh3_128()
-    for part in parts_of(path):
+    for part in list_table_files(path, settings):
         digest.update(os.fsencode("/".join(part.relative_to(path).parts)))  # a partition's name is a column's value
         with part.open("rb") as file:
             while chunk := file.read(1 << 20):

@@ -1,0 +1,36 @@
+"""Turns whatever goes wrong while a file is read into a `TableError` that names the file."""
+
+from __future__ import annotations
+
+import contextlib
+import zipfile
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pyarrow as pa
+from python_calamine import CalamineError
+
+from umbel.tables.errors import TableError
+
+DAMAGED = (OSError, EOFError, zlib.error, zipfile.BadZipFile, ElementTree.ParseError, pa.ArrowException, CalamineError)
+
+
+@contextlib.contextmanager
+def reading(path: Path) -> Iterator[None]:
+    """Gives every fault of the block the file's name, and turns those of the libraries into a `TableError`."""
+    try:
+        yield
+    except TableError as error:
+        error.text = f"{path}: {error.text}"
+        raise
+    except UnicodeError:
+        text = "the text is not in the expected encoding; set `encoding`, or save the file as UTF-8"
+        raise TableError("TableUnreadable", f"{path}: {text}") from None
+    except MemoryError:
+        text = "it does not fit into memory; raise the limit, or save it as CSV or Parquet, which are read in parts"
+        raise TableError("TableTooLarge", f"{path}: {text}") from None
+    except DAMAGED as error:
+        cause = getattr(error, "strerror", None) or f"the file is damaged, or is no table ({error})"
+        raise TableError("TableUnreadable", f"{path}: {cause}") from None

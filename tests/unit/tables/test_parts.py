@@ -1,0 +1,89 @@
+"""Folders of CSV parts, and of parts without a suffix."""
+
+import gzip
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from umbel.tables.errors import TableError
+from umbel.tables.overview import TableOverview
+from umbel.tables.settings import TableSettings
+from umbel.tables.table import Table
+
+FIRST = "id,dose\n1,1.500\n2,2\n"
+SECOND = "dose,id\r\n7,3\r\n"
+
+
+def write(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
+
+
+def read(folder, column="dose", **settings):
+    with Table.open(folder, {column: {}}, settings) as table:
+        return np.concatenate([batch[column] for batch in table.batches()]).tolist()
+
+
+@pytest.mark.parametrize(
+    ("files", "settings"),
+    [
+        ({"part-0.csv": FIRST, "part-1.csv.gz": SECOND, "_SUCCESS": "", "README": "doses"}, {}),
+        ({"part-0.csv": "", "part-1.csv": "id,dose\n", "part-2.csv": FIRST, "part-3.csv": SECOND}, {}),
+        ({"part-00000": FIRST, "part-00001": SECOND}, {}),
+        ({"export.csv/a.csv": FIRST, "export.csv/b.csv": SECOND}, {}),
+        ({"a.csv": FIRST, "b.CSV": SECOND}, {"format": "csv"}),
+        ({"000000_0": "1|1.5\n2|2\n", "000001_0": "3|7\n"}, {"format": "csv", "names": ["id", "dose"]}),
+        ({"part-0.csv": "id;dose\n1;1,500\n", "part-1.csv": "id;dose\n2;2,0\n3;7\n"}, {}),
+        ({"doses.txt": FIRST + "3,7\n", "README": "doses"}, {"format": "csv"}),
+    ],
+)
+def test_text_parts_are_one_table(tmp_path, files, settings):
+    write(tmp_path, files)
+    assert read(tmp_path, **settings) == [1.5, 2, 7]
+    assert TableOverview.of_file(tmp_path, TableSettings(**settings), 3).rows == 3
+
+
+def test_a_partition_is_a_column_whether_or_not_its_files_have_it(tmp_path):
+    write(tmp_path, {"year=2020/part-0.csv": FIRST, "year=2021/part-0.csv": "id,dose,year\n3,7,2021\n"})
+    assert read(tmp_path, "Year") == [2020, 2020, 2021]
+    assert read(tmp_path) == [1.5, 2, 7]
+
+
+@pytest.mark.parametrize(
+    ("other", "settings", "fault"),
+    [
+        ({"old.csv": FIRST}, {}, "set `format: csv` if they are the parts of one table"),
+        ({"part-1.csv": "id,dose\n3,7\n4,much\n"}, {}, "row 3 of part-1.csv, column dose"),
+        ({"part-1.csv": "id,dose\n3,7\n4,8,9\n"}, {}, "part-1.csv: row 3 ends with cell 3"),
+        ({"part-1.csv": "3,7\n4,8\n"}, {}, "part-1.csv: there is no column 'dose'"),
+        ({"part-1.csv": "drug,dose\n3,7\n"}, {}, "part-0.csv and part-1.csv have different columns"),
+        ({"part-1.csv": "id;dose\n3;7\n"}, {}, "have different delimiters"),
+        ({"part-0.csv.gz": FIRST}, {}, "would count twice"),
+        ({"part-1.csv": SECOND}, {"lastRow": 2}, "`lastRow` cannot count"),
+    ],
+)
+def test_a_fault_names_its_part(tmp_path, other, settings, fault):
+    write(tmp_path, {"part-0.csv": FIRST, **other})
+    with pytest.raises(TableError, match=fault):
+        read(tmp_path, **settings)
+
+
+def test_a_further_part_is_a_change(tmp_path):
+    write(tmp_path, {"part-0.csv": FIRST, "part-1.csv": SECOND})
+    with Table.open(tmp_path, {"dose": {}}) as table:
+        write(tmp_path, {"part-2.csv": SECOND})
+        with pytest.raises(TableError, match="has changed"):
+            table.batches()
+
+
+def test_parquet_parts_need_no_suffix_and_a_damaged_one_is_not_left_out(tmp_path):
+    for number, doses in enumerate([[1.5, 2], [7]]):
+        pd.DataFrame({"dose": doses}).to_parquet(tmp_path / f"00000{number}_0")
+    with pytest.raises(TableError, match="set `format: parquet`"):
+        read(tmp_path)
+    assert read(tmp_path, format="parquet") == [1.5, 2, 7]
+    (tmp_path / "000002_0").write_bytes(bytes(100))
+    with pytest.raises(TableError, match="000002_0: the file is damaged"):
+        read(tmp_path, format="parquet")
