@@ -1,4 +1,4 @@
-"""A default that needs tuning, or that has changed since 0.4.0, gets one notice before round 1, wherever a job runs."""
+"""A default that needs tuning gets one notice before round 1, wherever a job runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from umbel_operator.hub.observed import key
 from umbel_operator.hub.planning.plan import Apply
 
 PARAMETERS = "spec.strategy.parameters."
-FEDADAM = "serverLearningRate: is left out, so it is 0.01 (0.1 in Umbel 0.4.0)"
+FEDADAM = "serverLearningRate: is left out, so it is 0.01"
 
 
 @pytest.mark.parametrize(
@@ -25,9 +25,9 @@ FEDADAM = "serverLearningRate: is left out, so it is 0.01 (0.1 in Umbel 0.4.0)"
         ("FedAdam", {}, [FEDADAM]),
         ("FedYogi", {"beta1": 0.5}, [FEDADAM]),
         ("FedAdagrad", {}, ["serverLearningRate: is left out, so it is 0.1"]),
-        ("FedAvgM", {}, ["momentum: is left out, so it is 0.5 (0.9 in Umbel 0.4.0)"]),
-        ("FedNova", {}, ["cap: is left out, so it is 0 (100 in Umbel 0.4.0)"]),
-        ("TrimmedMean", {}, ["trim: is left out, so it is 0.334 (0.1 in Umbel 0.4.0)"]),
+        ("FedAvgM", {}, []),
+        ("FedNova", {}, []),
+        ("TrimmedMean", {}, []),
         ("FedAdam", {"serverLearningRate": 0.01}, []),
         ("FedAvgM", {"momentum": 0.5}, []),
         ("FedAvg", {}, []),
@@ -43,11 +43,7 @@ def test_a_notice_has_the_values(name: str, parameters: dict[str, Any], expected
     notices = list(describe_defaults(job))
     assert [notice.removeprefix(PARAMETERS).partition(";")[0] for notice in notices] == expected
     assert list(describe_defaults(resolve(job))) == notices
-
-
-def test_a_job_that_keeps_the_earlier_default_is_told_of_no_change() -> None:
-    job = parse(federated_job(strategy={"name": "FedAvgM"})).begun_earlier()
-    assert list(describe_defaults(resolve(job))) == []
+    assert all("scale a regression's target" in notice for notice in notices)
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
