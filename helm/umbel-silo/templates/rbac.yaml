@@ -11,9 +11,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [list, watch, create, patch, delete]
+  # The only pods that the agent creates and deletes itself take the snapshots of databases.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list, watch]
+    verbs: [list, watch, create, delete]
   # A client's log says which deadlines it has missed. The agent keeps only those numbers, for its metrics.
   - apiGroups: [""]
     resources: [pods/log]

@@ -6,7 +6,7 @@ once, here, and a backend only says how each is done (`ManagedClient`). The modu
 
 1. The agent makes a key in the silo, and sends the hub a certificate request for it.
 2. It checks the certificate that the hub has signed, and stores it beside the key.
-3. It starts the client once the job's server can be reached.
+3. It starts the client once the job's server can be reached. If its dataset is a database, it first takes a snapshot.
 4. It stops the client when the job is suspended or has ended. After the end, the client first gets time to store the
    final model (`lifecycle.py`).
 
@@ -15,6 +15,8 @@ It promises:
 - The key never leaves the silo.
 - A client that the policy refuses is stopped, even if it was allowed before. Its state stays.
 - The client of a job with terms, such as those of secure aggregation, runs only with the approved terms.
+- A snapshot is taken only for a job that is allowed, and goes when the job ends or is refused. A client starts only on
+  a complete one.
 - The decision that the hub has at a job's end stays.
 - The status is written only when it has changed.
 """
@@ -26,13 +28,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from umbel.common.failure import MEMORY, Failure
+from umbel.common.failure import DATA, MEMORY, Failure
 from umbel_operator.agent import identity
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import FINISHED, ClientStage, client_stage
-from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, ManagedClient
+from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, ManagedClient, failed, not_ready
 from umbel_operator.agent.plan import ClientPlan, Clocks, Draft, Object
 from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.snapshots.state import LOOK_SECONDS, SnapshotState
 from umbel_operator.agent.time_limit import EarlierDeadline
 from umbel_operator.client_schema import EARLIER_DEADLINE
 from umbel_operator.conditions import Condition, merge, seconds
@@ -45,6 +48,9 @@ WAITING_FOR_SERVER = "WaitingForServer"
 WAITING_FOR_TURN = "WaitingForTurn"
 BAD_CERTIFICATE = "CertificateNotUsable"
 SUSPENDED = "Suspended"
+TAKING_SNAPSHOT = "Starting"  # which hubs of all releases take for a client that is on its way
+DATABASE_UNREACHABLE = "DatabaseUnreachable"
+SNAPSHOT_FAILED = "SnapshotFailed"
 RECOVERED_SECONDS = 600.0  # a client that was killed for its memory runs well until its next task
 WAITS = {  # by the FederatedClient's spec.waiting
     "Approval": "the job waits for the approval of another silo",
@@ -64,7 +70,7 @@ def reconcile(
     """Returns the plan for one client.
 
     ``decision``: the policy's verdict on it. ``managed``: what its backend has observed. ``privacy``: its
-    `PrivacyFile`, without which the client of a job with terms does not run. ``has_place``: see `places.py`.
+    `PrivacyFile`, without which the client of a job with terms does not run. ``has_place``: see `worker.Places`.
     """
     accepted = client.condition(ACCEPTED).get("status")
     if client.desired == "Finished" and accepted and (accepted != "True" or not decision.allowed):
@@ -190,13 +196,22 @@ def _start_or_stop(
     client: FederatedClient, managed: ManagedClient, fault: str | None, stage: ClientStage, clocks: Clocks, draft: Draft
 ) -> Diagnosis:
     """Plans to start or stop the client, and returns what it is doing."""
+    without_snapshot = _diagnose_snapshot(managed.snapshot_state)
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
-    managed.run(stage.runs and (managed.runs or fault is None), draft)
+    is_wanted = stage.runs and (managed.runs or fault is None) and without_snapshot is None
+    managed.run(is_wanted, draft)
+    if client.desired == "Finished" and not is_wanted:
+        managed.remove_snapshots(draft)
+    elif client.desired == "Running" and stage.runs:
+        managed.take_snapshot(clocks.now, draft)
     if client.desired == "Suspended":
         why = WAITS.get(client.waiting, "the job, or the silo at the hub, is suspended")
         return Diagnosis(Condition(READY, "False", SUSPENDED, why))
     if client.desired == "Finished":
         return Diagnosis(Condition(READY, "False", FINISHED, "the job has ended"))
+    if without_snapshot is not None and stage.runs:
+        draft.look_again(without_snapshot.again)
+        return without_snapshot
     if not managed.runs:
         waiting = _waiting_condition(client, fault)
         if waiting:
@@ -204,6 +219,18 @@ def _start_or_stop(
     diagnosis = managed.diagnose(clocks)
     draft.look_again(diagnosis.again)
     return diagnosis
+
+
+def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
+    """Says in fixed words why the client has no snapshot yet. Returns None if it has one, or needs none."""
+    if state is None or state.snapshot is not None:
+        return None
+    if state.fault is None:
+        return not_ready(TAKING_SNAPSHOT, "the silo takes a snapshot of its data", LOOK_SECONDS)
+    if state.fault.is_temporary:
+        words = "the silo cannot query its database now, and keeps trying; the agent's log says why"
+        return not_ready(DATABASE_UNREACHABLE, words, LOOK_SECONDS)
+    return failed(SNAPSHOT_FAILED, "the silo cannot take a snapshot of its data; the agent's log says why", DATA)
 
 
 def _reported(client: FederatedClient) -> Failure | None:

@@ -37,6 +37,8 @@ from umbel_operator.agent.reconcile import (
     reconcile,
 )
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.messages import Outcome, Snapshot
+from umbel_operator.agent.snapshots.state import AGENT_RUN
 from umbel_operator.agent.time_limit import EarlierDeadline
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.kube.kubeconfig import AccessError
@@ -124,6 +126,7 @@ class Worker:
         self._finished_since: float | None = None
         self._pending_seconds = 0.0
         self._pending_seen: float | None = None
+        self._logged_outcome: Outcome | None = None
         context.places.expect(name)
 
     @property
@@ -231,6 +234,7 @@ class Worker:
             raise
         await context.approvals.wait_for_answers()
         clocks = self._clocks(client, managed)
+        self._note_snapshot(client, managed)  # first, because the decider starts no client until the record is stored
         decider = Decider(context.site, context.approvals, context.privacy, context.record)
         decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
@@ -245,6 +249,25 @@ class Worker:
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
+
+    def _note_snapshot(self, client: FederatedClient, managed: ManagedClient) -> None:
+        """Tells the administrator of a snapshot, or of its fault, once."""
+        state = managed.snapshot_state
+        if state is None or state.outcome is None or state.outcome == self._logged_outcome:
+            return
+        if state.fault is not None and state.agent_run != AGENT_RUN:
+            return  # it is about to be tried again
+        outcome = self._logged_outcome = state.outcome
+        where = {"client": self.name, "name": f"datasets.{client.dataset}.database"}
+        if isinstance(outcome, Snapshot):
+            logs.info(f"the snapshot has {outcome.rows:,} rows", **where)
+            if self._context.record is not None:
+                self._context.record.note(entries.snapshot_taken(client, outcome))
+        elif outcome.is_temporary or state.is_running:
+            logs.warning("there is no snapshot yet; the agent keeps trying", error=outcome.message, **where)
+        else:
+            words = "the snapshot has failed; correct the cause, and restart the agent"
+            logs.error(words, trace=False, error=outcome.message, **where)
 
     def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient, trials: int) -> bool:
         """Returns False if the client would start now, but the silo runs as many clients and trials as it allows."""

@@ -20,7 +20,7 @@ from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.backends.container.command_line import opens_network
 from umbel_operator.agent.settings.container import ContainerSettings
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset
+from umbel_operator.agent.settings.site_datasets import Database, Egress, SiteDataset
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +142,8 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     place = dataset.path or "/".join(filter(None, (dataset.volume_claim, dataset.sub_path)))
     named = f"{request.dataset} ({place})" if place else request.dataset
     yield Statement("Dataset", "The job's code can read all of this dataset.", named)
+    if dataset.database is not None:
+        yield from _database(job.site, dataset.database)
     if terms is not None and terms.analysis is not None:
         yield from _columns(terms.analysis["columns"])
         yield from _models(Analysis.model_validate(terms.analysis))
@@ -160,16 +162,32 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     ]
     if more:
         yield Statement("Also readable", "The dataset comes with these volumes and credentials.", ", ".join(more))
+    if any(volume.path for volume in dataset.volumes):
+        words = "If one of these volumes holds a Unix socket, such as a database's, the code can connect to it."
+        yield Statement("Sockets", words)
     if request.continues:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
     yield _network(job.site, dataset, installed=job.installed)
 
 
+def _database(site: SiteFile, database: Database) -> Iterator[Statement]:
+    words = (
+        "After the approval, Umbel runs this query of the site file, and the job gets its rows as a file. The job "
+        "cannot change the query. The file is removed when the job ends, or is denied or deleted."
+    )
+    yield Statement("Query", words, database.query.strip())
+    if site.local_code:
+        access = "Nothing confines the job's code, so it could read the password's file and query this database itself."
+    else:
+        access = "Umbel gives the job's code no password for this database, and opens no connection to it for the code."
+    yield Statement("Database", access, database.url.partition("?")[0])
+
+
 def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statement:
     """Says what `manifests.network_policy` allows. The chart adds `network.outlet`, so a given file may lack it."""
     if site.container is not None:
-        return _container_isolation(site.container, site.process.app_path if site.process else ())
+        return _container_isolation(site.container, site.process.app_path if site.process else (), dataset)
     if site.process is not None or site.slurm is not None:
         words = "The code can connect anywhere that its machine can: Umbel does not limit that."
         return Statement("Isolation", f"{words} Outside a container, it can read what its account can.")
@@ -193,7 +211,7 @@ def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statem
     return Statement("Network", words + (" The site file also opens DNS at any address, and:" if added else ""), opened)
 
 
-def _container_isolation(container: ContainerSettings, app_path: Sequence[str]) -> Statement:
+def _container_isolation(container: ContainerSettings, app_path: Sequence[str], dataset: SiteDataset) -> Statement:
     files = "The code runs in a container, without root, and sees no other files of the machine than those above."
     if app_path:
         files += f" It also sees {', '.join(app_path)}, whose modules replace the image's."
@@ -201,9 +219,10 @@ def _container_isolation(container: ContainerSettings, app_path: Sequence[str]) 
     if opens_network(container.options):
         network = "The site file gives it a network, so it can connect anywhere: Umbel does not limit that."
     else:
+        sockets = ", and to sockets in its volumes" if dataset.volumes else ""
         network = (
             "It has no network, not even DNS, and can connect only to the address that the hub names for the job's "
-            "server. Nothing inspects what it sends there."
+            f"server{sockets}. Nothing inspects what it sends there."
         )
     more = " The site file adds these options of the engine, which can widen that:" if container.options else ""
     return Statement("Isolation", f"{files} {network}{more}", " ".join(container.options))

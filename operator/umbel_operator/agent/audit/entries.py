@@ -19,6 +19,7 @@ from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.messages import Snapshot
 
 ALLOWED = "allowed"
 REFUSED = "refused"
@@ -30,6 +31,7 @@ STOPPED = "stopped"
 COUNTED = "counted"
 REVOKED = "revoked"
 TRIED = "tried"
+SNAPSHOT = "snapshot"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -67,6 +69,12 @@ def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool) -> E
     job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "dataset": client.dataset}
     entry: Entry = {"audit": TRIED, **job, "image": client.image, "client": client.client, "whole": whole, "by": by}
     return {**entry, "local_code": list(site.local_code)} if site.local_code else entry
+
+
+def snapshot_taken(client: FederatedClient, snapshot: Snapshot) -> Entry:
+    """Notes the rows that a job or a trial gets from a database, before its code runs."""
+    job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "uid": client.job.uid}
+    return {"audit": SNAPSHOT, **job, "dataset": client.dataset, **asdict(snapshot)}
 
 
 def counted(request: ApprovalRequest, series: JobSeries) -> Entry:

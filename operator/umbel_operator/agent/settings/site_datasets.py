@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
-from typing import Annotated
+from typing import Annotated, Literal
+from urllib.parse import unquote_plus
 
-from pydantic import Field, model_validator
+from pydantic import Field, field_validator, model_validator
 
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Text
+from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Quantity, Text
 from umbel.tables.settings import TableSettings
 from umbel_operator.agent.settings.privacy import DatasetBudget
 from umbel_operator.agent.settings.site_values import (
@@ -32,6 +34,9 @@ TMP = "/tmp"
 SHARED = "/dev/shm"
 EARLIER = "/run/umbel/earlier"  # the state of the job that this one continues
 NAMED_DATA = "/run/umbel/data"  # the folder in which a single file has its own name
+
+SNAPSHOT_SIZE = "1Gi"
+PASSWORD_IN_URL = re.compile(r"://[^:/]*:.*@|(password|passwd|pwd)\s*=", re.IGNORECASE)
 
 
 def path_in_container(source: str) -> str:
@@ -60,11 +65,15 @@ class SecretVariable(Part):
 
     @model_validator(mode="after")
     def _one_source(self) -> SecretVariable:
-        if (self.secret is None) == (self.file is None):
-            raise wrong("has both or neither of secret and file", "give exactly one of the two")
-        if self.key is not None and self.secret is None:
-            raise wrong("has a key and no secret", "take the key out")
+        _require_one_source(self.secret, self.key, self.file)
         return self
+
+
+def _require_one_source(secret: str | None, key: str | None, file: str | None) -> None:
+    if (secret is None) == (file is None):
+        raise wrong("has both or neither of secret and file", "give exactly one of the two")
+    if key is not None and secret is None:
+        raise wrong("has a key and no secret", "take the key out")
 
 
 class ExtraVolume(Part):
@@ -95,8 +104,72 @@ class ExtraVolume(Part):
         return self
 
 
+class DatabasePassword(Part):
+    """Where the password of a database is."""
+
+    secret: DnsName | None = Field(default=None, description="Secret in the agent's namespace, on Kubernetes.")
+    key: SecretKey | None = Field(default=None, description="Key in that Secret. Default: password.")
+    file: Folder | None = Field(default=None, description="File with the password, outside a cluster.")
+
+    @model_validator(mode="before")
+    @classmethod
+    def _not_the_password_itself(cls, value: object) -> object:
+        if not isinstance(value, Mapping | cls):  # the usual error would show the value
+            raise wrong("must not be in the site file", "write {secret: NAME} or {file: PATH}")
+        return value
+
+    @model_validator(mode="after")
+    def _one_source(self) -> DatabasePassword:
+        _require_one_source(self.secret, self.key, self.file)
+        return self
+
+
+class Database(Part):
+    """The query whose rows are a dataset."""
+
+    url: str = Field(
+        strict=True,
+        description="The database as SQLAlchemy names it, without a password, like `postgresql://user@host/database`.",
+    )
+    password: DatabasePassword | None = Field(default=None, description="Where the password is. Default: none is sent.")
+    query: str = Field(
+        strict=True,
+        min_length=1,
+        max_length=20_000,
+        description="One SELECT. Give it an ORDER BY, so that the same rows always have the same order and digest.",
+    )
+    format: Literal["parquet", "csv"] = Field(default="parquet", description="Format of the file that jobs get.")
+    timeout_seconds: Integer = Field(
+        default=3600, ge=1, le=604_800, description="How long it may take to run the query and to write its rows."
+    )
+    size: Quantity | None = Field(
+        default=None, description=f"Size of each snapshot's volume, on Kubernetes. Default: {SNAPSHOT_SIZE}."
+    )
+    egress: tuple[Egress, ...] = Field(
+        default=(),
+        max_length=32,
+        description="Addresses of the database, which only the query's pod may reach. Required on Kubernetes.",
+    )
+
+    @field_validator("url")
+    @classmethod
+    def _without_password(cls, url: str) -> str:
+        if PASSWORD_IN_URL.search(unquote_plus(url)):
+            raise wrong("contains a password", "take it out, and name its Secret or file in password")
+        if not re.fullmatch(r"[\w+]+://.{0,2000}", url):
+            raise wrong("is not the URL of a database", "write it like postgresql://research@db.hospital.example/omop")
+        return url
+
+    @field_validator("query")
+    @classmethod
+    def _not_blank(cls, query: str) -> str:
+        if not query.strip("; \t\r\n"):
+            raise wrong("is empty", "write it like SELECT * FROM study.cohort ORDER BY person_id")
+        return query
+
+
 class SiteDataset(Part):
-    """A dataset of this silo. Without a volume or a path, only its name is known."""
+    """A dataset of this silo. Without a volume, a path or a database, only its name is known."""
 
     volume_claim: DnsName | None = Field(
         default=None, description="PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data."
@@ -105,6 +178,11 @@ class SiteDataset(Part):
         default=None, description="Folder or file in that volume. Default: the whole volume."
     )
     path: Folder | None = Field(default=None, description="Absolute path of the data, for clients outside a cluster.")
+    database: Database | None = Field(
+        default=None,
+        description="A query, in place of volumeClaim or path. Each job gets a snapshot of its rows as one read-only "
+        "file, and no access to the database.",
+    )
     namespaces: Patterns = Field(
         default=EVERY, description="Patterns of the hub's namespaces whose jobs may use the dataset."
     )
@@ -162,7 +240,18 @@ class SiteDataset(Part):
             raise wrong(f"has {twice} twice", "give each variable and each mountPath once")
         if self.table is not None and self.table.columns is None:
             raise wrong("has a table without columns", "list the columns on offer in table.columns")
+        if self.database is not None and (self.path or self.volume_claim):
+            raise wrong("has a database, and also a path or a volumeClaim", "give only one of them")
+        if self.database is not None and self.table is not None:
+            for name in ("names", "format", "delimiter", "encoding", "sheet"):
+                if getattr(self.table, name) is not None:
+                    raise wrong(f"has table.{name}, but Umbel writes the file of a database itself", "take it out")
         return self
+
+    @property
+    def has_location(self) -> bool:
+        """Whether its clients get a `ctx.dataset.path`."""
+        return bool(self.path or self.volume_claim or self.database)
 
     @property
     def claims(self) -> list[str]:
@@ -203,10 +292,18 @@ def unusable(name: str, dataset: SiteDataset, backend: str, *, contained: bool) 
     for field, value, remedy in _not_for_pods(dataset) if pod else _only_for_pods(dataset, contained):
         if value:
             yield Fault(f"datasets.{name}.{field}", fault, remedy)
+    if dataset.database is not None and pod:
+        field = f"datasets.{name}.database"
+        if dataset.database.url.startswith("sqlite"):
+            yield Fault(f"{field}.url", "names a file, which the query's pod cannot see", "name a database server")
+        elif not dataset.database.egress:
+            yield Fault(f"{field}.egress", "is missing", "write it like [{cidr: 10.20.0.7/32, ports: [5432]}]")
 
 
 def _not_for_pods(dataset: SiteDataset) -> Iterator[tuple[str, object, str]]:
     yield "path", dataset.path, "give volumeClaim"
+    if dataset.database is not None and dataset.database.password is not None:
+        yield "database.password.file", dataset.database.password.file, "give secret"
     for number, variable in enumerate(dataset.secret_env):
         yield f"secretEnv[{number}].file", variable.file, "give secret"
     for number, volume in enumerate(dataset.volumes):
@@ -218,6 +315,11 @@ def _only_for_pods(dataset: SiteDataset, contained: bool) -> Iterator[tuple[str,
     yield "serviceAccountName", dataset.service_account_name, "take it out"
     yield "supplementalGroups", dataset.supplemental_groups, "take it out, and add the agent's user to these groups"
     yield "egress", dataset.egress, "take it out"
+    database = dataset.database
+    if database is not None:
+        yield "database.password.secret", database.password and database.password.secret, "give file"
+        yield "database.egress", database.egress, "take it out"
+        yield "database.size", database.size, "take it out"
     for number, variable in enumerate(dataset.secret_env):
         yield f"secretEnv[{number}].secret", variable.secret, "give file"
     if not contained:

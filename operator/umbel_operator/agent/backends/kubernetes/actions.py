@@ -38,3 +38,19 @@ class SetLabels:
     kind: str
     name: str
     labels: Mapping[str, str | None]
+
+
+@dataclass(frozen=True, slots=True)
+class SetAnnotations:
+    """An action that sets annotations of an object."""
+
+    kind: str
+    name: str
+    annotations: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class CreatePod:
+    """An action that creates a pod which runs once."""
+
+    pod: Object

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import os
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -12,7 +13,8 @@ from umbel_operator import kube, logs
 from umbel_operator.agent import identity
 from umbel_operator.agent.backends.base import UNREACHABLE, BackendError
 from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests
-from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
+from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, CreatePod, DeleteObject, SetAnnotations, SetLabels
+from umbel_operator.agent.backends.kubernetes.client_snapshot import SNAPSHOT_OF
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, PodClient, job_uid
 from umbel_operator.agent.federatedclient import (
@@ -33,6 +35,7 @@ from umbel_operator.names import AGENT_MANAGER, short_hash
 
 KINDS = {kind.kind: kind for kind in (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK_POLICY, kube.PVC, kube.POD)}
 
+AGENTS = "app.kubernetes.io/name=umbel-agent"
 FORBIDDEN = "SiloForbids"
 REFUSED = "SiloRefuses"
 REFUSED_BY_POLICY = (400, 403, 422)  # the statuses with which admission refuses an object
@@ -68,7 +71,9 @@ class KubernetesBackend:
         dataset = site.datasets.get(client.dataset) if client else None
         lists.append(self._volume(dataset.volume_claim if dataset else None))
         deployments, secrets, policies, volumes, pods, named = map(tuple, await _translated(_gather(lists)))
-        foreign = await self._foreign_jobs(name, client, [*deployments, *secrets, *policies, *volumes])
+        snapshots = await _translated(self._snapshot_objects(name, expected=bool(dataset and dataset.database)))
+        lasting = (obj for obj in snapshots if obj["kind"] != kube.POD.kind)
+        foreign = await self._foreign_jobs(name, client, [*deployments, *secrets, *policies, *volumes, *lasting])
         if client is not None and any(job_uid(obj) in foreign for obj in (*deployments, *secrets, *policies)):
             remedy = "give the hubs different trust domains, or delete what an earlier agent has left"
             logs.warning(f"another agent's client has this name: {remedy}", client=name)
@@ -77,7 +82,7 @@ class KubernetesBackend:
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
         seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(named), None), missing)
-        seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}))
+        seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}), snapshots=tuple(snapshots))
         if client is None and not (deployments or policies or pods):
             self._watched_rounds.pop(name, None)
         if client is not None and site.network.outlet is not None:
@@ -100,6 +105,14 @@ class KubernetesBackend:
                 await _translated(self._api.patch(KINDS[obj["kind"]], obj["metadata"]["name"], self._namespace, labels))
                 logs.info("took over", kind=obj["kind"], client=name)
         return foreign
+
+    async def _snapshot_objects(self, client: str, *, expected: bool) -> list[Object]:
+        """A snapshot's claim outlives its other objects. So a client without a database costs only one call."""
+        selector = f"{SILO}={self._silo},{SNAPSHOT_OF}={client}"
+        objects = await self._api.list(kube.PVC, self._namespace, selector=selector)
+        for kind in (kube.POD, kube.NETWORK_POLICY) if objects or expected else ():
+            objects += await self._api.list(kind, self._namespace, selector=selector)
+        return objects
 
     async def _outlet(self, name: str) -> manifests.Outlet | None:
         found = manifests.Outlet.of(await _translated(self._api.get(kube.SERVICE, name, self._namespace)))
@@ -133,15 +146,16 @@ class KubernetesBackend:
 
     async def known(self) -> set[str]:
         """Leaves out clients of which only retained state is left, or a pod that is ending by itself."""
-        return {obj["metadata"]["labels"][CLIENT] for obj in await self._objects() if self._is_ours(obj)}
+        return {_client_of(obj["metadata"]["labels"]) for obj in await self._objects() if self._is_ours(obj)}
 
     async def foreign(self) -> set[str]:
         """Returns the names of another hub's clients, which an agent of the same namespace runs."""
-        return {obj["metadata"]["labels"][CLIENT] for obj in await self._objects() if not self._is_ours(obj)}
+        return {_client_of(obj["metadata"]["labels"]) for obj in await self._objects() if not self._is_ours(obj)}
 
     async def _objects(self) -> list[Object]:
         kinds = (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK_POLICY, kube.PVC)
         lists = [self._api.list(kind, self._namespace, selector=f"{SILO}={self._silo},{CLIENT}") for kind in kinds]
+        lists.append(self._api.list(kube.PVC, self._namespace, selector=f"{SILO}={self._silo},{SNAPSHOT_OF}"))
         found = await _translated(_gather(lists))
         return [obj for items in found for obj in items if manifests.RETAINED not in obj["metadata"]["labels"]]
 
@@ -183,6 +197,10 @@ class KubernetesBackend:
             case DeleteObject(kind, name, uid):
                 if await self._api.delete(KINDS[kind], name, self._namespace, uid=uid):
                     logs.info("deleted", kind=kind, name=name)
+            case CreatePod(pod):
+                await self._api.create(self._labelled(pod))
+            case SetAnnotations(kind, name, values):
+                await self._api.patch(KINDS[kind], name, self._namespace, {"metadata": {"annotations": dict(values)}})
             case SetLabels(kind, name, labels):
                 body: Object = {"metadata": {"labels": dict(labels)}}
                 await self._api.patch(KINDS[kind], name, self._namespace, body)
@@ -193,7 +211,7 @@ class KubernetesBackend:
         kind = obj["kind"]
         name = obj["metadata"]["name"]
         labels = await self._api.labels(KINDS[kind], name, self._namespace)
-        if labels is None or labels.get(CLIENT) == obj["metadata"]["labels"][CLIENT]:
+        if labels is None or _client_of(labels) == _client_of(obj["metadata"]["labels"]):
             return
         logs.warning("not written, because it does not belong to this agent; delete or rename it", kind=kind, name=name)
         words = f"the silo has another {kind} with the name that the client needs; the agent's log names it"
@@ -226,6 +244,11 @@ class KubernetesBackend:
             logs.info("made a key", kind="Secret", name=secret["metadata"]["name"])
 
 
+def _client_of(labels: dict[str, str]) -> str:
+    """Returns the name of the client for which an object with these labels was made."""
+    return labels.get(CLIENT) or labels.get(SNAPSHOT_OF, "")
+
+
 async def _translated(call: Awaitable[T]) -> T:
     """Translates the API server's errors for the hub. The original error is written to the agent's log."""
     try:
@@ -246,6 +269,14 @@ async def _translated(call: Awaitable[T]) -> T:
             raise BackendError(UNREACHABLE, words, temporary=True) from None
         words = f"the silo's cluster refuses an object ({error.status} {error.reason}); the agent's log says why"
         raise BackendError(REFUSED, words, temporary=False) from None
+
+
+async def find_agent_image(api: kube.Kube, namespace: str) -> AgentImage | None:
+    """Returns the image of the chart's agent, or else the one that this process's environment names."""
+    for deployment in await api.list(kube.DEPLOYMENT, namespace, selector=AGENTS):
+        variables = deployment["spec"]["template"]["spec"]["containers"][0].get("env") or ()
+        return AgentImage.of({variable["name"]: variable.get("value", "") for variable in variables})
+    return AgentImage.of(os.environ)
 
 
 async def count_trial_pods(api: kube.Kube, namespace: str, silo: str) -> int:

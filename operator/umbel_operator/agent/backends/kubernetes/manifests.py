@@ -20,7 +20,7 @@ from umbel_operator.agent.federatedclient import CLIENT, FederatedClient, Server
 from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY
 from umbel_operator.agent.resources import effective, whole_cpus
 from umbel_operator.agent.settings import eligibility
-from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.site import Pods, SiteFile
 from umbel_operator.agent.settings.site_datasets import EARLIER, SHARED, STATE, TLS, TMP, Egress
 from umbel_operator.digest import stamped
 from umbel_operator.names import DIGEST
@@ -102,14 +102,13 @@ def network_policy(
     """Allows no incoming connections, and outgoing ones only on the way to the server, and to what the site file adds.
     DNS can carry data out too, so it is allowed only where a name may have to be looked up."""
     dataset = site.datasets[client.dataset]
-    added = [_egress(entry) for entry in (*site.network.egress, *dataset.egress)]
-    dns = {"ports": [{"protocol": protocol, "port": port} for port in DNS_PORTS for protocol in ("UDP", "TCP")]}
-    egress: list[Object] = [dns] if added or (outlet is None and not site.policy.servers) else []
+    added = [egress_rule(entry) for entry in (*site.network.egress, *dataset.egress)]
+    egress: list[Object] = [dns_rule()] if added or (outlet is None and not site.policy.servers) else []
     if outlet is not None:
         to = [{"podSelector": {"matchLabels": dict(outlet.pods)}}]
         egress.append({"to": to, "ports": [{"protocol": "TCP", "port": outlet.port}]})
     elif site.policy.servers:
-        egress += map(_egress, site.policy.servers)
+        egress += map(egress_rule, site.policy.servers)
     elif server is not None:
         ports = sorted({SERVER_PORT, urlsplit(server.url).port or 443, *_proxy_ports({**site.pods.env, **dataset.env})})
         egress.append({"ports": [{"protocol": "TCP", "port": port} for port in ports]})
@@ -136,24 +135,32 @@ def _proxy_ports(environment: Mapping[str, str]) -> set[int]:
     return {url.port or 80 for url in urls}
 
 
-def _egress(entry: Egress) -> Object:
+def dns_rule() -> Object:
+    return {"ports": [{"protocol": protocol, "port": port} for port in DNS_PORTS for protocol in ("UDP", "TCP")]}
+
+
+def egress_rule(entry: Egress) -> Object:
     rule: Object = {"to": [{"ipBlock": {"cidr": entry.cidr}}]}
     if entry.ports:
         rule["ports"] = [{"protocol": "TCP", "port": port} for port in entry.ports]
     return rule
 
 
-def state_volume(client: FederatedClient, site: SiteFile, namespace: str) -> Object:
+def claim_spec(site: SiteFile, size: str) -> Object:
     state = site.state
-    spec: Object = {"accessModes": list(state.access_modes), "resources": {"requests": {"storage": state.size}}}
+    spec: Object = {"accessModes": list(state.access_modes), "resources": {"requests": {"storage": size}}}
     if state.storage_class_name is not None:
         spec["storageClassName"] = state.storage_class_name
+    return spec
+
+
+def state_volume(client: FederatedClient, site: SiteFile, namespace: str) -> Object:
     return stamped(
         {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
             "metadata": _metadata(client, volume_name(client), namespace),
-            "spec": spec,
+            "spec": claim_spec(site, site.state.size),
         }
     )
 
@@ -267,6 +274,17 @@ def _pod(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Obje
     }
     if pods.image_pull_secrets:
         spec["imagePullSecrets"] = [{"name": name} for name in pods.image_pull_secrets]
+    spec |= placement(pods)
+    if dataset.service_account_name is not None:
+        spec["serviceAccountName"] = dataset.service_account_name
+    if dataset.supplemental_groups:
+        spec["securityContext"] = {"supplementalGroups": list(dataset.supplemental_groups)}
+    return spec
+
+
+def placement(pods: Pods) -> Object:
+    """Returns the fields of a pod's spec that decide on which node, and by which runtime, it runs."""
+    spec: Object = {}
     if pods.node_selector:
         spec["nodeSelector"] = dict(pods.node_selector)
     if pods.tolerations:
@@ -278,10 +296,6 @@ def _pod(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Obje
         spec["affinity"] = affinity
     if pods.priority_class_name is not None:
         spec["priorityClassName"] = pods.priority_class_name
-    if dataset.service_account_name is not None:
-        spec["serviceAccountName"] = dataset.service_account_name
-    if dataset.supplemental_groups:
-        spec["securityContext"] = {"supplementalGroups": list(dataset.supplemental_groups)}
     return spec
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from umbel_operator.agent import client_variables, identity
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
+from umbel_operator.agent.backends.kubernetes.client_snapshot import ClientSnapshot, remove_snapshots
 from umbel_operator.agent.backends.kubernetes.diagnosis import (
     SECRET_MISSING,
     diagnose,
@@ -26,6 +27,7 @@ from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_re
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.plan import Clocks, Draft, Object
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.state import SnapshotState, database_of, with_snapshot
 from umbel_operator.conditions import seconds
 from umbel_operator.names import DIGEST
 
@@ -41,6 +43,7 @@ class ClusterObjects:
     ``secret_missing``: whether a Secret of the dataset, or a key in it, does not exist. ``earlier_volume``: the claim
     with the state of the job that this one continues. ``watched_rounds``: `rounds_until_stopped` of the pods as the
     watch has last shown them; they may be gone. ``outlet``: the one that the site file names, if it exists.
+    ``snapshots``: the claims, pods and NetworkPolicies of its snapshots.
     """
 
     deployments: tuple[Object, ...] = ()
@@ -53,6 +56,7 @@ class ClusterObjects:
     earlier_volume: str = ""
     watched_rounds: Mapping[str, str] = field(default_factory=dict)
     outlet: manifests.Outlet | None = None
+    snapshots: tuple[Object, ...] = ()
 
     def without(self, jobs: Collection[str]) -> ClusterObjects:
         """Leaves out the objects of the jobs with these uids."""
@@ -67,6 +71,7 @@ class ClusterObjects:
             network_policies=kept(self.network_policies),
             volumes=kept(self.volumes),
             pods=kept(self.pods),
+            snapshots=kept(self.snapshots),
             watched_rounds={uid: rounds for uid, rounds in self.watched_rounds.items() if uid not in jobs},
         )
 
@@ -91,6 +96,13 @@ class PodClient:
         self._site = site
         self._seen = seen
         self._namespace = namespace
+        self._snapshot: ClientSnapshot | None = None
+        if client is not None and database_of(site, client.dataset) is not None:
+            self._snapshot = ClientSnapshot(client, site, seen.snapshots, namespace, image)
+            complete = self._snapshot.state.snapshot
+            if complete is not None:
+                location = {"volume_claim": self._snapshot.name, "sub_path": complete.file}
+                self._site = with_snapshot(site, client.dataset, complete, **location)
 
     @property
     def _client(self) -> FederatedClient:
@@ -145,9 +157,22 @@ class PodClient:
     @property
     def has_remains(self) -> bool:
         seen = self._seen
-        return bool(seen.deployments or seen.pods or seen.secrets or seen.network_policies)
+        return bool(seen.deployments or seen.pods or seen.secrets or seen.network_policies or seen.snapshots)
+
+    @property
+    def snapshot_state(self) -> SnapshotState | None:
+        return self._snapshot.state if self._snapshot is not None else None
+
+    def take_snapshot(self, now: float, draft: Draft) -> None:
+        if self._snapshot is not None:
+            self._snapshot.take(now, draft)
+
+    def remove_snapshots(self, draft: Draft) -> None:
+        """Kubernetes keeps a deleted claim until the client's pod has ended."""
+        remove_snapshots(self._seen.snapshots, draft)
 
     def remove_earlier_jobs(self, draft: Draft) -> None:
+        remove_snapshots(self._snapshot.leftovers if self._snapshot is not None else self._seen.snapshots, draft)
         for volume in self._seen.volumes:
             if not self._is_own(volume):
                 self._retain_or_delete(volume, draft)
@@ -221,6 +246,7 @@ class PodClient:
             ("NetworkPolicy", () if seen.pods else seen.network_policies),
         ):
             draft.actions += [_delete(kind, obj) for obj in found if "deletionTimestamp" not in obj["metadata"]]
+        self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
         for volume in self._seen.volumes:
@@ -253,7 +279,7 @@ class PodClient:
         dataset = self._client.dataset
         named = self._seen.dataset_volume
         unbound = [] if _bound(self._own(self._seen.volumes)) else ["the state volume"]
-        if self._site.datasets[dataset].volume_claim is not None:
+        if self._site.datasets[dataset].volume_claim is not None and self._snapshot is None:
             if named is None:
                 unbound.append(f"the volume of {dataset}, which does not exist")
             elif not _bound(named):

@@ -10,6 +10,8 @@ from umbel_operator.agent import identity
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.managed_client import PRIVACY
+from umbel_operator.agent.snapshots import on_disk
+from umbel_operator.agent.snapshots.messages import SnapshotFault, SnapshotRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +84,23 @@ class Remove:
     folder: Path
 
 
+@dataclass(frozen=True, slots=True)
+class StartSnapshot:
+    """An action that starts the query of a dataset. ``earlier``: the fault for which it is repeated."""
+
+    folder: Path
+    dataset: str
+    request: SnapshotRequest
+    earlier: SnapshotFault | None
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveSnapshot:
+    """An action that removes the snapshot from a client's folder, and stops its query."""
+
+    folder: Path
+
+
 def record_start(folder: Path, start: ClientStart | None) -> None:
     """Writes the record of a start. The token is removed first and written last, so that a client is wanted only while
     its start is recorded. A client that was told to stop keeps its token while it may still send its work."""
@@ -115,6 +134,11 @@ def do(action: object) -> bool:
             directory.write(folder / directory.BEGUN, repr(at))
         case RecordStart(folder, start):
             record_start(folder, start)
+        case StartSnapshot(folder, dataset, request, earlier):
+            on_disk.start_snapshot(folder, dataset, request, earlier)
+        case RemoveSnapshot(folder):
+            on_disk.remove_snapshot(folder)
+            logs.info("removed a snapshot", name=folder.name)
         case Retain(folder, owner):
             directory.remove_scratch(folder)
             directory.write(folder / directory.OWNER, replace(owner, retained=True).text())

@@ -13,6 +13,7 @@
     token           of the start that is wanted
     tls/            key, certificate, CAs, and the terms of a job that has any
     state/          private parameters, and in the end the final model
+    snapshot/       the rows of the dataset's query, if it is a database
     report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     tmp/            /tmp and the home directory of a client in a container
     container.json  what its container on this machine is started with, as long as that may exist
@@ -37,6 +38,8 @@ from umbel.errors import UmbelError
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.federatedclient import JobReference
 from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY
+from umbel_operator.agent.snapshots.on_disk import observe_snapshot
+from umbel_operator.agent.snapshots.state import SnapshotState
 
 OWNER = "owner.json"
 ATTEMPT = "attempt.json"
@@ -81,6 +84,7 @@ class ClientFolder:
     state_id: str = ""
     sent_so_far: str = ""  # the client's message about the rounds in which it has sent an update
     gave_up: str = ""  # its message about why it cannot take part
+    snapshot: SnapshotState | None = None
 
     @property
     def secrets(self) -> bool:
@@ -272,6 +276,7 @@ def _read_folder(folder: Path) -> ClientFolder | None:
         state_id=(_read_report(folder / STATE_ID) or "")[:16],
         sent_so_far=_read_report(folder / STATE / SO_FAR) or "",
         gave_up=_read_report(folder / STATE / failure.FILE) or "",
+        snapshot=observe_snapshot(folder),
     )
 
 

@@ -15,7 +15,9 @@ from umbel_operator.agent.backends.local.actions import (
     RecordFirstStart,
     Remove,
     RemoveSecrets,
+    RemoveSnapshot,
     Retain,
+    StartSnapshot,
 )
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.records import Owner
@@ -25,6 +27,8 @@ from umbel_operator.agent.lifecycle import code_failed, final_of, rounds_sent, r
 from umbel_operator.agent.managed_client import Diagnosis, gave_up
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.on_disk import FOLDER
+from umbel_operator.agent.snapshots.state import LOOK_SECONDS, SnapshotState, database_of, request_for, with_snapshot
 
 
 class FolderClient(ABC):
@@ -48,6 +52,11 @@ class FolderClient(ABC):
         self._home = home
         self._now = now
         self.earlier_state: Path | None = None  # of the job that this one continues, if the silo has it
+        self._database = database_of(site, client.dataset) if client is not None else None
+        state = self.snapshot_state
+        if state is not None and state.snapshot is not None and self._own is not None:
+            path = self._own.folder / FOLDER / state.snapshot.file
+            self._site = with_snapshot(site, state.dataset, state.snapshot, path=str(path))
 
     @property
     def _client(self) -> FederatedClient:
@@ -104,7 +113,15 @@ class FolderClient(ABC):
 
     @property
     def has_remains(self) -> bool:
-        return any(kept.secrets or kept.start is not None or self._alive(kept) for kept in self._folders)
+        return any(kept.secrets or kept.start or kept.snapshot or self._alive(kept) for kept in self._folders)
+
+    @property
+    def snapshot_state(self) -> SnapshotState | None:
+        if self._database is None:
+            return None
+        stored = self._own.snapshot if self._own is not None else None
+        dataset = self._client.dataset
+        return stored if stored is not None and stored.dataset == dataset else SnapshotState(dataset)
 
     @property
     @abstractmethod
@@ -128,6 +145,23 @@ class FolderClient(ABC):
         for kept in self._folders:
             if not self._is_own(kept):
                 self._remove_earlier(kept, draft)
+            elif kept.snapshot is not None and self._database is None:  # the site file has changed
+                draft.actions.append(RemoveSnapshot(kept.folder))
+
+    def take_snapshot(self, now: float, draft: Draft) -> None:
+        own = self._own
+        state = self.snapshot_state
+        if own is None or state is None or self._database is None:
+            return
+        if state.is_due(now) and not self._alive(own):
+            earlier = state.fault if state.fault is not None and state.fault.is_temporary else None
+            draft.actions.append(StartSnapshot(own.folder, state.dataset, request_for(self._database), earlier))
+            draft.look_again(LOOK_SECONDS)
+
+    def remove_snapshots(self, draft: Draft) -> None:
+        for kept in self._folders:
+            if kept.snapshot is not None and not self._alive(kept):
+                draft.actions.append(RemoveSnapshot(kept.folder))
 
     def make_key(self, draft: Draft) -> None:
         assert self._home is not None
@@ -150,6 +184,7 @@ class FolderClient(ABC):
         for kept in self._folders:
             if self._end(kept, draft) and kept.secrets:
                 draft.actions.append(RemoveSecrets(kept.folder))
+        self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
         for kept in self._folders:
@@ -168,6 +203,8 @@ class FolderClient(ABC):
         if self._end(kept, draft):
             if kept.secrets:
                 draft.actions.append(RemoveSecrets(kept.folder))
+            if kept.snapshot is not None:
+                draft.actions.append(RemoveSnapshot(kept.folder))
             self._retain_or_remove(kept, draft)
 
     def _retain_or_remove(self, kept: ClientFolder, draft: Draft) -> None:

@@ -1,0 +1,110 @@
+"""The snapshot of one client in the silo's cluster, and the actions that it needs. Pure.
+
+Its claim is made first and deleted last. Once its pod has answered, the outcome is noted on the claim and the pod goes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from umbel_operator.agent.backends.kubernetes import manifests
+from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreatePod, DeleteObject, SetAnnotations
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
+from umbel_operator.agent.federatedclient import CLIENT, FederatedClient
+from umbel_operator.agent.managed_client import GOING_SECONDS
+from umbel_operator.agent.plan import Draft, Object
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots import messages, pod_objects, state
+from umbel_operator.agent.snapshots.state import SnapshotState
+
+SNAPSHOT_OF = "umbel.dev/snapshot-of"  # a label, with the client's name
+OUTCOME = "umbel.dev/outcome"  # an annotation of the claim
+CLAIM = "PersistentVolumeClaim"
+
+
+class ClientSnapshot:
+    """The snapshot for a client whose dataset is a database. ``objects``: the claims, pods and NetworkPolicies of all
+    snapshots under the client's name."""
+
+    def __init__(
+        self,
+        client: FederatedClient,
+        site: SiteFile,
+        objects: Sequence[Object],
+        namespace: str,
+        image: AgentImage | None,
+    ) -> None:
+        self.name = f"{manifests.volume_name(client)}-snapshot"
+        labels = {name: value for name, value in client.labels.items() if name != CLIENT} | {SNAPSHOT_OF: client.name}
+        self._wanted = pod_objects.PodObjects(self.name, namespace, labels, site, client.dataset)
+        self._image = image
+        self._own = {obj["kind"]: obj for obj in objects if obj["metadata"]["name"] == self.name}
+        claim = self._own.get(CLAIM)
+        if claim is None or _is_going(claim) or _annotation(claim, pod_objects.DATASET) != client.dataset:
+            self._own = {}
+        # What an earlier job or another dataset has left, or what has lost its claim.
+        self.leftovers = [obj for obj in objects if obj not in self._own.values()]
+        self._noted = messages.decode_outcome(_annotation(self._own[CLAIM], OUTCOME)) if self._own else None
+
+    @property
+    def state(self) -> SnapshotState:
+        """A snapshot counts only once it is noted on its claim."""
+        dataset = self._wanted.dataset
+        if isinstance(self._noted, messages.Snapshot):
+            return SnapshotState(dataset, outcome=self._noted)
+        if self._image is None:
+            return SnapshotState(dataset, state.AGENT_RUN, outcome=pod_objects.NO_IMAGE)
+        if "Pod" not in self._own:
+            return SnapshotState(dataset, outcome=self._noted)
+        attempt = pod_objects.observe_pod(self._own["Pod"], dataset)
+        return attempt if attempt.fault else replace(attempt, is_running=True, outcome=self._noted)
+
+    def take(self, now: float, draft: Draft) -> None:
+        """Plans the next step towards a snapshot."""
+        if self.state.snapshot is not None:
+            remove_snapshots([obj for kind, obj in self._own.items() if kind != CLAIM], draft)
+        elif "Pod" in self._own:
+            self._follow_pod(self._own["Pod"], now, draft)
+        elif self._image is not None and not self.leftovers:
+            wanted = self._wanted
+            if CLAIM not in self._own:
+                draft.actions.append(ApplyObject(wanted.claim()))
+            draft.actions.append(ApplyObject(wanted.network_policy()))
+            draft.actions.append(CreatePod(wanted.pod(self._image, state.request_for(wanted.database))))
+            draft.look_again(state.LOOK_SECONDS)
+
+    def _follow_pod(self, pod: Object, now: float, draft: Draft) -> None:
+        attempt = pod_objects.observe_pod(pod, self._wanted.dataset)
+        if attempt.fault is not None and attempt.agent_run != state.AGENT_RUN:
+            # The site file may have changed since, and with it the claim's size. So all begins anew.
+            draft.actions += [_delete(obj) for obj in self._own.values()]
+            draft.look_again(GOING_SECONDS)
+        elif attempt.is_running:
+            draft.look_again(state.LOOK_SECONDS)
+        elif attempt.outcome is not None and attempt.outcome != self._noted:
+            draft.actions.append(SetAnnotations(CLAIM, self.name, {OUTCOME: messages.encode_outcome(attempt.outcome)}))
+            draft.look_again(0.0)
+        elif attempt.is_due(now):
+            remove_snapshots([pod], draft)
+
+
+def remove_snapshots(objects: Iterable[Object], draft: Draft) -> None:
+    """Plans to delete the pods, and once they are gone the rest, so that no pod is ever without its NetworkPolicy."""
+    claims_last = sorted(objects, key=lambda obj: obj["kind"] == CLAIM)
+    pods = [obj for obj in claims_last if obj["kind"] == "Pod"]
+    draft.actions += [_delete(obj) for obj in pods or claims_last if not _is_going(obj)]
+    if claims_last:
+        draft.look_again(GOING_SECONDS)
+
+
+def _annotation(obj: Object, name: str) -> str:
+    return str((obj["metadata"].get("annotations") or {}).get(name, ""))
+
+
+def _is_going(obj: Object) -> bool:
+    return "deletionTimestamp" in obj["metadata"]
+
+
+def _delete(obj: Object) -> DeleteObject:
+    return DeleteObject(obj["kind"], obj["metadata"]["name"], obj["metadata"].get("uid"))

@@ -1,0 +1,163 @@
+"""Runs a dataset's query while the administrator waits: for a trial, and for `umbel agent check`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.errors import CliError
+from umbel.tables.columns import columns_of
+from umbel.tables.settings import TableSettings
+from umbel_operator import kube
+from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.audit.store import RecordStore
+from umbel_operator.agent.backends.kubernetes.backend import find_agent_image
+from umbel_operator.agent.backends.kubernetes.manifests import TRIAL
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots import on_disk, pod_objects
+from umbel_operator.agent.snapshots.messages import INTERRUPTED, Outcome, Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.state import database_of, request_for, with_snapshot
+from umbel_operator.agent.trials.trial import Trial
+
+ON_DEMAND_IN = "umbel.dev/snapshot-in"  # a label of the objects, with the silo's name
+SUFFIX = "-snapshot"
+CHECKED_ROWS = 10
+LOOK_SECONDS = 0.25
+POD_START_SECONDS = 180  # how long a check waits for a node
+
+Namespace = tuple[kube.Kube, str]
+
+
+@contextlib.asynccontextmanager
+async def on_snapshot(trial: Trial, place: Path | Namespace, record: RecordStore) -> AsyncIterator[Trial]:
+    """Yields the trial with a snapshot in place of its dataset's database, if it has one. ``place``: the trial's
+    folder, or the silo's namespace. Raises CliError, OSError, ApiError or AccessError."""
+    client = trial.client
+    database = database_of(trial.site, client.dataset)
+    if database is None:
+        yield trial
+        return
+    trial.tell(f"taking a snapshot of {client.dataset}")
+    request = request_for(database)
+    name = client.name + SUFFIX
+    if isinstance(place, Path):
+        query = _query_on_disk(place, client.dataset, request)
+    else:
+        query = _query_in_pod(place, name, trial.site, client.dataset, request, trial.tell)
+    async with query as outcome:
+        if not isinstance(outcome, Snapshot):
+            raise CliError(f"datasets.{client.dataset}.database: {outcome.message}")
+        await writer.append(record, [entries.snapshot_taken(client, outcome)])
+        trial.tell(f"the snapshot has {outcome.rows:,} rows, and the digest {outcome.digest}")
+        if isinstance(place, Path):
+            location = {"path": str(place / on_disk.FOLDER / outcome.file)}
+        else:
+            location = {"volume_claim": name, "sub_path": outcome.file}
+        yield replace(trial, site=with_snapshot(trial.site, client.dataset, outcome, **location))
+
+
+async def check_queries(site: SiteFile, cluster: Namespace | None) -> list[tuple[str, str]]:
+    """Runs each dataset's query for a few rows. Returns what was checked, with its fault or ""."""
+    results = []
+    for name, dataset in site.datasets.items():
+        if dataset.database is None:
+            continue
+        subject = f"the query of dataset {name}"
+        request = replace(request_for(dataset.database), max_rows=CHECKED_ROWS)
+        if dataset.table is not None:
+            request = replace(request, expected_columns=_columns_in_file(dataset.table))
+        if site.process is not None or site.slurm is not None:
+            with tempfile.TemporaryDirectory(prefix="umbel-check-") as folder:
+                results.append((subject, await _fault_of(_query_on_disk(Path(folder), name, request))))
+        elif cluster is not None:
+            query = _query_in_pod(cluster, f"check-{secrets.token_hex(4)}{SUFFIX}", site, name, request, lambda _: None)
+            results.append((subject, await _fault_of(query)))
+    return results
+
+
+async def remove_abandoned_snapshots(api: kube.Kube, namespace: str, silo: str) -> None:
+    """Removes what killed trials and checks have left in a cluster. Raises ApiError or AccessError."""
+    for policy in await api.list(kube.NETWORK_POLICY, namespace, selector=f"{ON_DEMAND_IN}={silo}"):
+        name = policy["metadata"]["name"]
+        # A claim stays as long as a pod names it.
+        for pod in await api.list(kube.POD, namespace, selector=f"{TRIAL}={name.removesuffix(SUFFIX)}"):
+            await api.delete(kube.POD, pod["metadata"]["name"], namespace)
+        await _delete_objects(api, namespace, name)
+
+
+def _columns_in_file(table: TableSettings) -> list[str]:
+    offered = columns_of({name: None for name in table.columns or () if not table.lacks(name)})
+    return [*map(table.local_name, offered.values()), *([table.person] if table.person else [])]
+
+
+async def _fault_of(query: contextlib.AbstractAsyncContextManager[Outcome]) -> str:
+    try:
+        async with query as outcome:
+            return outcome.message if isinstance(outcome, SnapshotFault) else ""
+    except (OSError, kube.ApiError) as error:
+        return f"cannot be started: {error}"
+
+
+@contextlib.asynccontextmanager
+async def _query_on_disk(folder: Path, dataset: str, request: SnapshotRequest) -> AsyncIterator[Outcome]:
+    try:
+        on_disk.start_snapshot(folder, dataset, request)
+        while (state := on_disk.observe_snapshot(folder)) and state.is_running:  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_SECONDS)
+        yield state.outcome if state and state.outcome else INTERRUPTED
+    finally:
+        on_disk.remove_snapshot(folder)
+
+
+@contextlib.asynccontextmanager
+async def _query_in_pod(
+    cluster: Namespace, name: str, site: SiteFile, dataset: str, request: SnapshotRequest, tell: Callable[[str], None]
+) -> AsyncIterator[Outcome]:
+    api, namespace = cluster
+    image = await find_agent_image(api, namespace)
+    if image is None:
+        yield pod_objects.NO_IMAGE
+        return
+    objects = pod_objects.PodObjects(name, namespace, {ON_DEMAND_IN: site.silo}, site, dataset)
+    is_check = request.max_rows is not None
+    try:
+        await api.create(objects.network_policy())
+        if not is_check:
+            await api.create(objects.claim())
+        pod = await api.create(objects.pod(image, request))
+        outcome = await _wait_for_pod(api, pod, POD_START_SECONDS if is_check else float("inf"), tell)
+        await api.delete(kube.POD, name, namespace)
+        yield outcome
+    finally:
+        await _delete_objects(api, namespace, name)
+
+
+async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, tell: Callable[[str], None]) -> Outcome:
+    """Finds the pod by a list, since the chart's test has only the agent's rights."""
+    selector = f"{pod_objects.SNAPSHOT}={pod['metadata']['labels'][pod_objects.SNAPSHOT]}"
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + start_seconds
+    told = None
+    while pods := await api.list(kube.POD, pod["metadata"]["namespace"], selector=selector):
+        state = pod_objects.observe_pod(pods[0], "")
+        if state.outcome is not None and not state.is_running:
+            return state.outcome
+        obstacle = state.fault
+        if obstacle is not None and (not obstacle.is_temporary or clock() > deadline):
+            return obstacle
+        if obstacle is not None and obstacle != told:
+            tell(obstacle.message)
+            told = obstacle
+        await asyncio.sleep(4 * LOOK_SECONDS)
+    return INTERRUPTED
+
+
+async def _delete_objects(api: kube.Kube, namespace: str, name: str) -> None:
+    """The NetworkPolicy goes last, because what is abandoned is found by it."""
+    for kind in (kube.POD, kube.PVC, kube.NETWORK_POLICY):
+        await api.delete(kind, name, namespace)

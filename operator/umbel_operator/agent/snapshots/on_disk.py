@@ -1,0 +1,100 @@
+"""Takes a snapshot in a process of its own, which goes on if the agent ends. Every function can raise OSError.
+
+snapshot/           in the folder of a client or a trial
+  attempt.json      the dataset and the agent's run. The process holds a lock on it, and ends when it is removed.
+  outcome.json      the process's answer, which it writes last
+  snapshot.parquet  or snapshot.csv
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import shutil
+import subprocess
+import sys
+import threading
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import IO
+
+from umbel_operator.agent.snapshots import messages, state
+from umbel_operator.agent.snapshots.messages import Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.state import SnapshotState
+
+FOLDER = "snapshot"
+ATTEMPT = "attempt.json"
+OUTCOME = "outcome.json"
+END_SECONDS = 10.0  # how long a removal waits for the process
+
+
+def start_snapshot(parent: Path, dataset: str, request: SnapshotRequest, earlier: SnapshotFault | None = None) -> None:
+    """``earlier``: the fault of the last attempt, which stays the outcome while this one runs."""
+    remove_snapshot(parent)
+    folder = parent / FOLDER
+    folder.mkdir(mode=0o700)
+    request = replace(request, outcome_file=OUTCOME, while_exists=ATTEMPT)
+    record = {"dataset": dataset, "agentRun": state.AGENT_RUN, "earlier": earlier and messages.encode_outcome(earlier)}
+    with (folder / ATTEMPT).open("x") as attempt:
+        fcntl.flock(attempt, fcntl.LOCK_EX)  # the process inherits the lock
+        json.dump(record, attempt)
+        attempt.flush()
+        os.fsync(attempt.fileno())
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", messages.MODULE],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,  # a driver might print the password
+            cwd=folder,
+            env={**os.environ, messages.REQUEST_VARIABLE: request.text()},
+            pass_fds=[attempt.fileno()],
+            start_new_session=True,
+        )
+    threading.Thread(target=process.wait, daemon=True).start()  # so that it does not stay a zombie
+
+
+def observe_snapshot(parent: Path) -> SnapshotState | None:
+    """Returns None if there is nothing of a snapshot."""
+    folder = parent / FOLDER
+    try:
+        with (folder / ATTEMPT).open() as attempt:
+            is_running = _is_locked(attempt)
+            record = json.load(attempt)
+        changed_at = folder.stat().st_mtime
+    except (FileNotFoundError, ValueError):  # a start or a removal may have been cut short
+        return SnapshotState(dataset="") if folder.exists() else None
+    outcome = messages.decode_outcome(record["earlier"] or "") if is_running else _read_outcome(folder)
+    return SnapshotState(record["dataset"], record["agentRun"], is_running, outcome, changed_at)
+
+
+def remove_snapshot(parent: Path) -> None:
+    """Ends the process, if it runs, and removes all its files."""
+    folder = parent / FOLDER
+    with contextlib.suppress(FileNotFoundError), (folder / ATTEMPT).open() as attempt:
+        (folder / ATTEMPT).unlink()
+        deadline = time.monotonic() + END_SECONDS
+        while _is_locked(attempt) and time.monotonic() < deadline:
+            time.sleep(0.05)
+    with contextlib.suppress(FileNotFoundError):
+        shutil.rmtree(folder)
+
+
+def _read_outcome(folder: Path) -> messages.Outcome:
+    try:
+        outcome = messages.decode_outcome((folder / OUTCOME).read_text("utf-8", "replace"))
+    except FileNotFoundError:
+        outcome = None
+    if isinstance(outcome, Snapshot) and not (folder / outcome.file).exists():
+        return SnapshotFault("the snapshot's file was removed", is_temporary=True)
+    return outcome or messages.INTERRUPTED
+
+
+def _is_locked(file: IO[str]) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    return False

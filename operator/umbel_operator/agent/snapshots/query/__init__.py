@@ -1,0 +1,11 @@
+"""The program that runs a site's query and writes its rows to a file.
+
+Every database's rows first become lines of the same kind of CSV. Those are what the digest covers, whatever the format.
+
+main           watches the time, and answers
+export         the way from the query to the file
+connection     connects, and explains the database's errors
+query_rows     the rows of any database, through SQLAlchemy
+postgres_rows  those of PostgreSQL, through the much faster COPY
+parquet_sink   turns the lines into typed columns
+"""

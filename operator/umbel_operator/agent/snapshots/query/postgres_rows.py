@@ -1,0 +1,55 @@
+"""Reads a query's rows from PostgreSQL, which writes the CSV itself. No value becomes an object of Python."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pyarrow as pa
+
+from umbel_operator.agent.snapshots.query.parquet_sink import ANY_DECIMAL
+
+# These change only how values are written. The time zone stays, since it decides what a query's dates mean.
+OUTPUT_SETTINGS = "SET LOCAL DateStyle = ISO; SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex"
+TYPES = {
+    "bool": pa.bool_(),
+    "int2": pa.int16(),
+    "int4": pa.int32(),
+    "int8": pa.int64(),
+    "float4": pa.float32(),
+    "float8": pa.float64(),
+    "numeric": ANY_DECIMAL,
+    "date": pa.date32(),
+    "timestamp": pa.timestamp("us"),
+}
+
+
+class PostgresRows:
+    """The rows of one query, as lines of CSV. ``connection``: one of psycopg."""
+
+    def __init__(self, connection: Any, query: str, max_rows: int | None) -> None:
+        self._cursor = connection.cursor()
+        self._subquery = f"(\n{query}\n) AS snapshot"  # the query may end with a comment
+        self._max_rows = max_rows
+        self._cursor.execute(OUTPUT_SETTINGS)
+        # With binary results, the server takes only a single statement.
+        columns = connection.execute(f"SELECT * FROM {self._subquery} LIMIT 0", binary=True).description or ()
+        self.names: list[str] = [column.name for column in columns]
+        zone = str(connection.info.timezone).replace("Etc/UTC", "UTC")
+        by_name = TYPES | {"timestamptz": pa.timestamp("us", zone)}
+        by_oid = {connection.adapters.types[name].oid: type_ for name, type_ in by_name.items()}
+        self._types = [by_oid.get(column.type_code, pa.string()) for column in columns]
+
+    def lines(self) -> Iterator[bytes]:
+        aliases = [f"c{number}" for number in range(len(self.names))]
+        # COPY would write booleans as t and f, which most readers of CSV take for text.
+        cells = (
+            f"{alias}::text" if type_ == pa.bool_() else alias
+            for alias, type_ in zip(aliases, self._types, strict=True)
+        )
+        select = f"SELECT {', '.join(cells)} FROM {self._subquery} ({', '.join(aliases)})"
+        with self._cursor.copy(f"COPY ({select} LIMIT {self._max_rows or 'ALL'}) TO STDOUT (FORMAT csv)") as copy:
+            yield from map(bytes, copy)
+
+    def types(self) -> list[pa.DataType]:
+        return self._types
