@@ -9,6 +9,7 @@ from typing import Protocol
 from umbel.common.failure import CODE, DATA, MEMORY, MODEL, POLICY, Failure
 from umbel_operator.agent.identity import PrivateKey
 from umbel_operator.agent.plan import Clocks, Draft
+from umbel_operator.agent.snapshots.state import SnapshotState
 from umbel_operator.conditions import Condition
 
 GPU_MISSING = "gpu-missing"  # a client makes this file in its state directory
@@ -120,6 +121,19 @@ class ManagedClient(Protocol):
         """Whether something exists that has to be removed."""
         ...
 
+    @property
+    def snapshot_state(self) -> SnapshotState | None:
+        """Where the snapshot of the client's dataset stands; None if that is no database."""
+        ...
+
+    def take_snapshot(self, now: float, draft: Draft) -> None:
+        """Takes the next step towards the snapshot, if one is due."""
+        ...
+
+    def remove_snapshots(self, draft: Draft) -> None:
+        """Removes the snapshot once the client has ended, and stops its query."""
+        ...
+
     def remove_earlier_jobs(self, draft: Draft) -> None:
         """Removes what an earlier job of the same name has left, because its key and its state must not be used."""
         ...
@@ -142,7 +156,7 @@ class ManagedClient(Protocol):
         ...
 
     def stop(self, draft: Draft) -> None:
-        """Stops the client and removes its secrets, also those of earlier jobs. Its state stays."""
+        """Stops the client and removes its secrets and its snapshot, also those of earlier jobs. Its state stays."""
         ...
 
     def retain_or_remove_state(self, draft: Draft) -> None:
