@@ -89,3 +89,13 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- range $name, $dataset := .Values.site.datasets }}
+{{- with ($dataset | default dict).database }}
+{{- if regexMatch "(?i)://[^:/]*:.*@|(password|passwd|pwd) *(=|%3D)" (toString .url) }}
+{{- fail (printf "site.datasets.%s.database.url contains a password: take it out, and name its Secret in password" $name) }}
+{{- end }}
+{{- if not .egress }}
+{{- fail (printf "site.datasets.%s.database.egress is missing: write it like [{cidr: 10.20.0.7/32, ports: [5432]}]" $name) }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -227,6 +227,8 @@ def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
         return None
     if state.fault is None:
         return not_ready(TAKING_SNAPSHOT, "the silo takes a snapshot of its data", LOOK_SECONDS)
+    if state.waits_for_node:
+        return not_ready("Unschedulable", "no node of the silo takes the pod for its snapshot yet", LOOK_SECONDS)
     if state.fault.is_temporary:
         words = "the silo cannot query its database now, and keeps trying; the agent's log says why"
         return not_ready(DATABASE_UNREACHABLE, words, LOOK_SECONDS)

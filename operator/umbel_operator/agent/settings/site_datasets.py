@@ -35,6 +35,7 @@ SHARED = "/dev/shm"
 EARLIER = "/run/umbel/earlier"  # the state of the job that this one continues
 NAMED_DATA = "/run/umbel/data"  # the folder in which a single file has its own name
 
+ADD_LOCATION = "give the dataset a path, a volumeClaim or a database"
 SNAPSHOT_SIZE = "1Gi"
 PASSWORD_IN_URL = re.compile(r"://[^:/]*:.*@|(password|passwd|pwd)\s*=", re.IGNORECASE)
 

@@ -19,6 +19,7 @@ from umbel_operator.agent.audit.store import RecordStore
 from umbel_operator.agent.backends.kubernetes.backend import find_agent_image
 from umbel_operator.agent.backends.kubernetes.manifests import TRIAL
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.site_datasets import ADD_LOCATION
 from umbel_operator.agent.snapshots import on_disk, pod_objects
 from umbel_operator.agent.snapshots.messages import INTERRUPTED, Outcome, Snapshot, SnapshotFault, SnapshotRequest
 from umbel_operator.agent.snapshots.state import database_of, request_for, with_snapshot
@@ -28,7 +29,7 @@ ON_DEMAND_IN = "umbel.dev/snapshot-in"  # a label of the objects, with the silo'
 SUFFIX = "-snapshot"
 CHECKED_ROWS = 10
 LOOK_SECONDS = 0.25
-POD_START_SECONDS = 180  # how long a check waits for a node
+POD_START_SECONDS = 180  # how long a check waits for its pod to start
 
 Namespace = tuple[kube.Kube, str]
 
@@ -61,10 +62,14 @@ async def on_snapshot(trial: Trial, place: Path | Namespace, record: RecordStore
         yield replace(trial, site=with_snapshot(trial.site, client.dataset, outcome, **location))
 
 
-async def check_queries(site: SiteFile, cluster: Namespace | None) -> list[tuple[str, str]]:
-    """Runs each dataset's query for a few rows. Returns what was checked, with its fault or ""."""
+async def check_sources(site: SiteFile, cluster: Namespace | None = None) -> list[tuple[str, str]]:
+    """Checks that each table has rows to read, and runs each query for a few of them. Returns what was checked, with
+    its fault or "". ``cluster``: None if no agent is installed there, or the silo has none."""
     results = []
     for name, dataset in site.datasets.items():
+        # A client's own code may read a table that it finds through a volume or a variable.
+        if dataset.table and not (dataset.has_location or dataset.volumes or dataset.env or dataset.secret_env):
+            results.append((f"the table of dataset {name}", f"cannot be read; {ADD_LOCATION}"))
         if dataset.database is None:
             continue
         subject = f"the query of dataset {name}"
@@ -77,6 +82,8 @@ async def check_queries(site: SiteFile, cluster: Namespace | None) -> list[tuple
         elif cluster is not None:
             query = _query_in_pod(cluster, f"check-{secrets.token_hex(4)}{SUFFIX}", site, name, request, lambda _: None)
             results.append((subject, await _fault_of(query)))
+        else:
+            results.append((f"the settings of dataset {name} (its query is run only where the agent is installed)", ""))
     return results
 
 
@@ -148,8 +155,10 @@ async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, 
         if state.outcome is not None and not state.is_running:
             return state.outcome
         obstacle = state.fault
-        if obstacle is not None and (not obstacle.is_temporary or clock() > deadline):
+        if obstacle is not None and not obstacle.is_temporary:
             return obstacle
+        if clock() > deadline and pods[0]["status"].get("phase") == "Pending":
+            return obstacle or SnapshotFault(f"its pod has not started within {start_seconds} s; see `kubectl events`")
         if obstacle is not None and obstacle != told:
             tell(obstacle.message)
             told = obstacle

@@ -118,7 +118,9 @@ def observe_pod(pod: Object, dataset: str) -> SnapshotState:
     container = states.get(CONTAINER) or {}
     end = container.get("terminated") or {}
     if not end and status.get("phase") != "Failed":
-        return SnapshotState(dataset, agent_run, is_running=True, outcome=_find_obstacle(pod, container))
+        obstacle = _find_obstacle(pod, container)
+        waits_for_node = obstacle is not None and obstacle.is_temporary
+        return SnapshotState(dataset, agent_run, is_running=True, outcome=obstacle, waits_for_node=waits_for_node)
     outcome = messages.decode_outcome(end.get("message", "")) or messages.INTERRUPTED
     if end.get("reason") == "OOMKilled":
         outcome = SnapshotFault(f"the query's pod needs more than {MEMORY} of memory; leave out very large values")

@@ -28,6 +28,7 @@ class SnapshotState:
     is_running: bool = False
     outcome: Outcome | None = None
     ended_at: float = 0.0
+    waits_for_node: bool = False
 
     @property
     def snapshot(self) -> Snapshot | None:

@@ -13,7 +13,14 @@ from umbel_operator import kube, logs
 from umbel_operator.agent import identity
 from umbel_operator.agent.backends.base import UNREACHABLE, BackendError
 from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests
-from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, CreatePod, DeleteObject, SetAnnotations, SetLabels
+from umbel_operator.agent.backends.kubernetes.actions import (
+    ApplyObject,
+    CreateKeySecret,
+    CreatePod,
+    DeleteObject,
+    SetAnnotations,
+    SetLabels,
+)
 from umbel_operator.agent.backends.kubernetes.client_snapshot import SNAPSHOT_OF
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, PodClient, job_uid

@@ -16,6 +16,7 @@ from umbel_operator.agent.snapshots.query.postgres_rows import PostgresRows
 from umbel_operator.agent.snapshots.query.query_rows import QueryRows, csv_line
 
 BLOCK_BYTES = 8 << 20
+COPY_DRIVER = "psycopg"
 
 
 def export_rows(request: SnapshotRequest, password: str | None, cancellations: list[Callable[[], None]]) -> Snapshot:
@@ -25,7 +26,7 @@ def export_rows(request: SnapshotRequest, password: str | None, cancellations: l
     query = request.query.rstrip("; \t\r\n")
     with read_only_connection(request.url, password) as connection:
         rows: PostgresRows | QueryRows
-        if connection.dialect.driver == "psycopg":
+        if connection.dialect.driver == COPY_DRIVER:
             cancellations.append(lambda: connection.connection.cancel_safe(timeout=5))
             rows = PostgresRows(connection.connection.driver_connection, query, request.max_rows)
         else:
