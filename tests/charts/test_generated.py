@@ -68,6 +68,11 @@ def test_an_image_installs_what_the_project_depends_on(image: str, projects: lis
     assert needed - left_out <= {line for line in lines if not line.startswith("#")}
 
 
+def test_the_control_image_installs_the_extra_for_databases() -> None:
+    extras = tomllib.loads((ROOT / "operator/pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert {*extras["database"]} <= {*(ROOT / "control_image/requirements.txt").read_text().splitlines()}
+
+
 def test_the_analysis_image_installs_the_extra_for_tables() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     installed = (ROOT / "analysis_image/requirements.txt").read_text().splitlines()[1:]

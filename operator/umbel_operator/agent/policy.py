@@ -23,7 +23,7 @@ from umbel_operator.agent.outlet import routes
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.resources import over_ceiling
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.settings.site_datasets import SiteDataset
+from umbel_operator.agent.settings.site_datasets import ADD_LOCATION, SiteDataset
 
 ALLOWED = "PolicyAllows"
 IMAGE_NOT_ALLOWED = "ImageNotAllowed"
@@ -274,6 +274,8 @@ def _analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
         return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {least.min_silo_rows}")
     table = site.datasets[client.dataset].table
     refusal = f"datasets.{client.dataset} has no table" if table is None else table.refusal(analysis)
+    if refusal is None and not site.datasets[client.dataset].has_location:
+        refusal = f"datasets.{client.dataset} has a table, but no data; {ADD_LOCATION}"
     return None if refusal is None else Decision(ANALYSIS_NOT_ALLOWED, refusal)
 
 

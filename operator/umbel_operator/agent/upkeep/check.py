@@ -27,6 +27,7 @@ from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
 from umbel_operator.agent.outlet import listener, own_calls
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.on_demand import check_sources
 from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.tunnel import dial, password_guard, protocol
@@ -204,7 +205,8 @@ async def resources(agent: CheckedAgent) -> list[Look]:
         looks += [look async for look in secrets(agent.cluster, agent.namespace, site)]
         if site.network.outlet is not None:
             looks.append(("the outlet", await _outlet_fault(agent.cluster, agent.namespace, site.network.outlet)))
-    return looks
+    cluster = (agent.cluster, agent.namespace) if agent.cluster is not None and agent.has_run else None
+    return looks + await check_sources(site, cluster)
 
 
 async def _outlet_fault(silo: kube.Kube, namespace: str, name: str) -> str:

@@ -24,6 +24,7 @@ from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import SecretStore
 from umbel_operator.agent.outlet import listener
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.on_demand import remove_abandoned_snapshots
 from umbel_operator.agent.trials.folders import remove_abandoned
 from umbel_operator.scaling import scale_down
 
@@ -99,6 +100,7 @@ async def remove_clients(
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
         await _record_gone(first, record, say)
+    await remove_abandoned_snapshots(silo, namespace, site.silo)
     gave_up = f"gave up waiting for {len(left)} of {len(first)} clients: {', '.join(sorted(left))}"
     say(gave_up if left else f"{len(first)} clients removed")
 

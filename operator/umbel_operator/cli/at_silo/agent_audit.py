@@ -131,6 +131,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             code = f"the code in {', '.join(entry['local_code'])}" if "local_code" in entry else entry["image"]
             extent = "the whole training" if entry["whole"] else "a few steps"
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
+        case entries.SNAPSHOT:
+            return f"{entry['rows']:,} rows of {entry['dataset']}, taken at {entry['taken_at']}; {entry['digest']}"
         case entries.GONE:
             return str(entry.get("detail", ""))
         case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:

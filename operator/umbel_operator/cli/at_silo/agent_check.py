@@ -19,6 +19,7 @@ from umbel_operator.agent.join.hub_access import noted_hub_file
 from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
+from umbel_operator.agent.snapshots.on_demand import check_sources
 from umbel_operator.agent.upkeep import check
 from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
@@ -145,12 +146,15 @@ def _check_without_agent(site: SiteFile, folder: Path) -> int:
     """Checks what can be known before an agent has joined or run in ``folder``. Returns the exit code."""
     if click.get_current_context().get_parameter_source("state_dir") is ParameterSource.COMMANDLINE:
         raise CliError(f"--state-dir {folder}: no agent has joined or run there; to check only the file, leave it out")
+    sources = asyncio.run(check_sources(site))
     if site.container is not None:  # so that the engine and the datasets can be set up before the silo joins
-        code = _show(check_containers(site))
+        code = _show(check_containers(site) + sources)
         click.echo("the hub was not checked, since no agent has joined or run here", err=True)
         return code
-    click.echo("only the file was checked; for its silo, give the agent's --state-dir or --namespace", err=True)
-    return 0
+    code = _show(sources)
+    checked = "the file and its datasets were" if sources else "the file was"
+    click.echo(f"only {checked} checked; for its silo, give the agent's --state-dir or --namespace", err=True)
+    return code
 
 
 async def _check(silo: check.CheckedAgent, agents: list[check.CheckedAgent]) -> int:
