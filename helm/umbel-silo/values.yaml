@@ -48,6 +48,18 @@ site: {}
   # datasets: The silo's datasets by name, at most 256. An empty entry, {}, declares only the name.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
   # datasets.NAME.subPath: Folder or file in that volume. Default: the whole volume.
+  # datasets.NAME.database.url: The database as SQLAlchemy names it, without a password, like
+  #   `postgresql://user@host/database`.
+  # datasets.NAME.database.password.secret: Secret in the agent's namespace, on Kubernetes.
+  # datasets.NAME.database.password.key: Key in that Secret. Default: password.
+  # datasets.NAME.database.password.file: File with the password, outside a cluster.
+  # datasets.NAME.database.query: One SELECT. Give it an ORDER BY, so that the same rows always have the same order
+  #   and digest.
+  # datasets.NAME.database.format: Format of the file that jobs get. Default: "parquet"
+  # datasets.NAME.database.timeoutSeconds: How long it may take to run the query and to write its rows. Default: 3600
+  # datasets.NAME.database.size: Size of each snapshot's volume, on Kubernetes. Default: 1Gi.
+  # datasets.NAME.database.egress: Addresses of the database, which only the query's pod may reach. Required on
+  #   Kubernetes. Default: []
   # datasets.NAME.namespaces: Patterns of the hub's namespaces whose jobs may use the dataset. Default: ['*']
   # datasets.NAME.jobs: Patterns of the names of jobs that may use the dataset. Default: ['*']
   # datasets.NAME.weight: The number of examples that the dataset counts as in the mean of the updates, unless the job

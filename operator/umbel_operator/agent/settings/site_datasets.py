@@ -50,7 +50,7 @@ def path_in_container(source: str) -> str:
 class Egress(Part):
     """A range of addresses that clients may reach."""
 
-    cidr: Cidr = Field(description="Range of addresses that clients may reach.")
+    cidr: Cidr = Field(description="Range of addresses that may be reached.")
     ports: tuple[Port, ...] = Field(
         default=(), max_length=32, description="Allowed TCP ports at these addresses. An empty list allows all ports."
     )

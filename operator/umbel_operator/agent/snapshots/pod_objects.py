@@ -28,7 +28,7 @@ SECRET_PATH = "/run/umbel/database"
 TERMINATION_LOG = "/dev/termination-log"
 MEMORY = "1Gi"
 NO_IMAGE = SnapshotFault(
-    "the agent does not know its own image, which runs the query; install it with the chart, or set UMBEL_AGENT_IMAGE"
+    "the agent does not know its own image, which runs the query; install the agent with the chart umbel-silo"
 )
 
 

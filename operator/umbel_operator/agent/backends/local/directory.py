@@ -32,7 +32,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from umbel.client.reporting.sent_rounds import SO_FAR
+from umbel.client.sent_rounds import SO_FAR
 from umbel.common import failure, files
 from umbel.errors import UmbelError
 from umbel_operator.agent.backends.local.records import ClientStart, Owner

@@ -36,7 +36,8 @@ def take_snapshot(request: SnapshotRequest, cancellations: list[Callable[[], Non
     except SnapshotError as error:
         return replace(error.fault, message=error.fault.message[:MESSAGE_CHARACTERS])
     except ImportError as error:
-        return SnapshotFault(f"the agent's Python lacks {error.name}; install umbel-operator[database]")
+        remedy = "in Umbel's sources, run `pip install . './operator[database]'`"
+        return SnapshotFault(f"the agent's Python lacks {error.name}; {remedy}")
     except OSError as error:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
         remedy = "make room on its disk, or on Kubernetes raise database.size" if is_full else "check its disk"

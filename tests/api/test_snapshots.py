@@ -1,0 +1,165 @@
+"""Snapshots with a real API server, the chart's rights and a real PostgreSQL. There is no node: the test runs each
+pod's command itself, and reports its end as a kubelet would."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from umbel_cluster import charts, postgres
+from umbel_cluster.api import Api
+from unit.operator.agent.silo import NAME, site_file
+from unit.operator.agent.snapshots.silo_with_database import ENDS, SiloWithDatabase
+
+from umbel_operator import kube, names
+from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
+from umbel_operator.agent.policy import ALLOWED
+from umbel_operator.agent.snapshots import on_demand, pod_objects, state
+from umbel_operator.agent.upkeep import uninstall
+
+from .hub import until
+
+pytestmark = pytest.mark.api
+
+IMAGE = "registry.local/umbel-control:test"
+
+
+class Namespace:
+    def __init__(self, api: Api, server: postgres.Postgres, folder: Path) -> None:
+        self.name = f"snapshots-{names.short_hash(str(folder))}"
+        self._api = api
+        self._folder = folder
+        values = ("--set=site.silo=hospital-a", "--set=hub.existingSecret=any")
+        api.kubectl("apply", "--server-side", "-f", "-", input=charts.account(charts.SILO, self.name, *values))
+        api.kubectl("label", "--overwrite", "namespace", self.name, "pod-security.kubernetes.io/enforce=restricted")
+        account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
+        api.kubectl("apply", "--server-side", "-n", self.name, "-f", "-", input=json.dumps(account))
+        self.agent = kube.Kube.from_kubeconfig(api.kubeconfig_for(self.name, "umbel-agent"))
+        database = {"url": server.url, "query": "SELECT $$a$$ AS ward", "format": "csv", "size": "3Gi"}
+        access = {"password": {"secret": "omop"}, "egress": [{"cidr": "10.20.0.7/32", "ports": [5432]}]}
+        self.site = site_file(datasets={"named": {"database": database | access}})
+        backend = KubernetesBackend(self.agent, self.name, "hospital-a", "hub", AgentImage(IMAGE))
+        self.silo = SiloWithDatabase(folder, self.site, backend)
+
+    def objects(self, kind: kube.Kind, label: str = pod_objects.SNAPSHOT) -> list[dict[str, Any]]:
+        return self._api.client.listed(kind.path(self.name), label)
+
+    def clients(self) -> list[dict[str, Any]]:
+        return self.objects(kube.DEPLOYMENT, "umbel.dev/client")
+
+    def is_empty(self) -> bool:
+        return not any(map(self.objects, (kube.POD, kube.PVC, kube.NETWORK_POLICY)))
+
+    def new_pods(self) -> list[dict[str, Any]]:
+        return [pod for pod in self.objects(kube.POD) if pod["status"]["phase"] == "Pending"]
+
+    def run_pod(self, password: str = postgres.PASSWORD) -> None:
+        (pod,) = until(self.new_pods, "the query's pod")
+        (container,) = pod["spec"]["containers"]
+        assert container["image"] == IMAGE
+        log = self._folder / "termination-log"
+        variables = {
+            one["name"]: one.get("value", password).replace("$$", "$").replace("/dev/termination-log", str(log))
+            for one in container["env"]
+        }
+        code = subprocess.run([sys.executable, *container["command"][1:]], cwd=self._folder, env=variables).returncode
+        end = {"name": container["name"], "state": {"terminated": {"exitCode": code, "message": log.read_text()}}}
+        status = json.dumps({"status": {"phase": "Failed" if code else "Succeeded", "containerStatuses": [end]}})
+        where = (pod["metadata"]["name"], "-n", self.name, "--subresource=status")
+        self._api.kubectl("patch", "pod", *where, "--type=merge", "-p", status)
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[postgres.Postgres]:
+    with postgres.running() as started:
+        yield started
+
+
+@pytest.fixture
+async def namespace(api: Api, server: postgres.Postgres, tmp_path: Path) -> AsyncIterator[Namespace]:
+    created = Namespace(api, server, tmp_path)
+    yield created
+    await created.agent.close()
+
+
+@pytest.mark.parametrize("end", ENDS)
+async def test_the_client_gets_only_the_file(namespace: Namespace, tmp_path: Path, end: str) -> None:
+    silo = namespace.silo
+    await silo.until(namespace.new_pods)
+    await silo.one_pass()
+    assert (silo.reason, namespace.clients()) == ("Starting", [])
+    (route,) = namespace.objects(kube.NETWORK_POLICY)
+    selected = route["spec"]["podSelector"]["matchLabels"].items()
+    assert selected <= namespace.new_pods()[0]["metadata"]["labels"].items()
+    namespace.run_pod()
+    await silo.until(lambda: namespace.clients() and not namespace.objects(kube.NETWORK_POLICY))
+    assert (tmp_path / "snapshot.csv").read_text() == "ward\na\n"
+
+    (claim,) = namespace.objects(kube.PVC)
+    pod = namespace.clients()[0]["spec"]["template"]
+    source = {"claimName": claim["metadata"]["name"], "readOnly": True}
+    assert claim["spec"]["resources"]["requests"] == {"storage": "3Gi"}
+    assert {"name": "data", "persistentVolumeClaim": source} in pod["spec"]["volumes"]
+    assert "--data=/run/umbel/data/snapshot.csv" in pod["spec"]["containers"][0]["args"]
+    assert not selected <= pod["metadata"]["labels"].items()
+    of_client = json.dumps([pod, namespace.objects(kube.NETWORK_POLICY, f"umbel.dev/client={NAME}")])
+    assert [word for word in ("omop", "10.20.0.7", "postgresql") if word in of_client] == []
+    assert not await silo.one_pass()
+
+    ENDS[end](silo)
+    await silo.until(namespace.is_empty)
+
+
+async def test_after_an_outage_and_a_wrong_password(
+    namespace: Namespace, server: postgres.Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    silo = namespace.silo
+    await silo.until(namespace.new_pods)
+    server.stop()
+    namespace.run_pod()
+    server.start()
+    silo.seconds_ahead = 3600
+    await silo.until(namespace.new_pods)
+    assert silo.reason == "DatabaseUnreachable"
+    namespace.run_pod("mistyped")
+    await silo.until(lambda: silo.reason == "SnapshotFailed")
+    assert not await silo.one_pass()
+    monkeypatch.setattr(state, "AGENT_RUN", "the next")
+    await silo.until(namespace.new_pods)
+    namespace.run_pod()
+    await silo.until(namespace.clients)
+
+
+async def test_a_query_ends_with_a_denial_and_with_the_agent(namespace: Namespace) -> None:
+    silo = namespace.silo
+    await silo.until(namespace.new_pods)
+    ENDS["denied"](silo)
+    await silo.until(namespace.is_empty)
+    silo.decision = ALLOWED
+    await silo.until(namespace.new_pods)
+    labels = {on_demand.ON_DEMAND_IN: "hospital-a"}
+    of_killed_trial = pod_objects.PodObjects("trial-1-snapshot", namespace.name, labels, namespace.site, "named")
+    await namespace.agent.create(of_killed_trial.network_policy())
+    await namespace.agent.create(of_killed_trial.claim())
+    await uninstall.remove_clients(namespace.agent, namespace.name, namespace.site, "hub", float("inf"), print)
+    until(namespace.is_empty, "the end of the snapshots")
+
+
+async def test_check_and_an_agent_without_its_image(namespace: Namespace, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = (namespace.agent, namespace.name)
+    namespace.silo.backend = KubernetesBackend(*cluster, "hospital-a")
+    await namespace.silo.until(lambda: namespace.silo.reason == "SnapshotFailed")
+    ((_, fault),) = await on_demand.check_sources(namespace.site, cluster)
+    assert fault.startswith("the agent does not know its own image")
+    monkeypatch.setenv("UMBEL_AGENT_IMAGE", json.dumps({"name": IMAGE, "pullPolicy": "Never", "pullSecrets": []}))
+    check = asyncio.create_task(on_demand.check_sources(namespace.site, cluster))
+    await asyncio.to_thread(namespace.run_pod)
+    assert await check == [("the query of dataset named", "")]
+    assert namespace.is_empty()

@@ -1,0 +1,18 @@
+"""The recipes of the page "From your systems to a dataset"."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import yaml
+from docs.text import ROOT, blocks
+
+
+def recipe(language: str, word: str) -> str:
+    """Returns the page's only block in this language that contains the word."""
+    (text,) = (one.text for one in blocks(language) if one.page == ROOT / "docs/silo/data.md" and word in one.text)
+    return text
+
+
+def dataset(name: str) -> dict[str, Any]:
+    return dict(yaml.safe_load(recipe("yaml", f"  {name}:"))["datasets"][name])

@@ -1,0 +1,116 @@
+"""The life of a snapshot outside a cluster, with a real state directory and a real SQLite. Slurm is a stand-in."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+from unit.operator.agent.bench import PROCESS, SLURM
+from unit.operator.agent.silo import site_file
+from unit.operator.agent.snapshots.querying import ENDLESS, sqlite_with
+from unit.operator.agent.snapshots.silo_with_database import ENDS, SiloWithDatabase
+
+from umbel_operator.agent.backends.local.directory import StateDirectory
+from umbel_operator.agent.backends.process.backend import ProcessBackend
+from umbel_operator.agent.backends.slurm.backend import SlurmBackend
+from umbel_operator.agent.policy import APPROVAL_PENDING
+from umbel_operator.agent.snapshots import messages, state
+
+PLACES = {
+    "process": {"process": PROCESS},
+    "container": {"process": {"container": {"program": "podman"}}},
+    "slurm": {"slurm": SLURM},
+}
+
+
+class EmptyQueue:
+    async def queue(self) -> list[Any]:
+        return []
+
+
+def silo_in(folder: Path, query: str = "SELECT * FROM t", place: str = "process") -> SiloWithDatabase:
+    database = {"url": sqlite_with(folder), "query": query, "format": "csv"}
+    datasets = {"named": {"database": database}, "other": {"database": database | {"query": "SELECT 1 AS other"}}}
+    (folder / "clients").mkdir()
+    directory = StateDirectory(folder)
+    backend = SlurmBackend(directory, EmptyQueue(), 1) if place == "slurm" else ProcessBackend(directory)
+    return SiloWithDatabase(folder, site_file(datasets=datasets, **PLACES[place]), backend)
+
+
+def queries() -> list[psutil.Process]:
+    children = psutil.process_iter(["ppid", "cmdline"])
+    return [one for one in children if one.info["ppid"] == os.getpid() and messages.MODULE in str(one.info["cmdline"])]
+
+
+@pytest.mark.parametrize(("place", "end"), list(zip(PLACES, ENDS, strict=True)))
+async def test_the_rows_are_frozen_until_the_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str, end: str
+) -> None:
+    silo = silo_in(tmp_path, place=place)
+    await silo.until(lambda: silo.starts)
+    (file,) = files_in(tmp_path, "snapshot/*.csv")
+    assert str(file) in repr(silo.starts)
+    assert "UMBEL_SNAPSHOT_DIGEST" in repr(silo.starts)
+    assert "ward.db" not in repr(silo.starts)
+
+    sqlite_with(tmp_path, "INSERT INTO t VALUES (99)")
+    silo.hub.change(desiredState="Suspended")
+    await silo.until(lambda: silo.reason == "Suspended")
+    monkeypatch.setattr(state, "AGENT_RUN", "the next")
+    silo.hub.change(desiredState="Running")
+    await silo.until(lambda: silo.starts)
+    assert file.read_text() == "age\n31\n47\n"
+
+    ENDS[end](silo)
+    await silo.until(lambda: not file.parent.exists())
+    assert files_in(tmp_path, "state")
+
+
+def files_in(folder: Path, pattern: str) -> list[Path]:
+    return list(folder.glob(f"clients/*/{pattern}"))
+
+
+async def test_nothing_is_queried_before_the_approval(tmp_path: Path) -> None:
+    silo = silo_in(tmp_path)
+    silo.decision = APPROVAL_PENDING
+    assert not await silo.one_pass()
+
+
+async def test_a_job_that_turns_to_another_dataset_does_not_keep_the_rows(tmp_path: Path) -> None:
+    silo = silo_in(tmp_path)
+    await silo.until(lambda: silo.starts)
+    silo.hub.change(dataset="other")
+    await silo.until(lambda: silo.starts)
+    assert [file.read_text() for file in files_in(tmp_path, "snapshot/*.csv")] == ["other\n1\n"]
+
+
+async def test_a_killed_query_is_repeated_and_a_denial_ends_it(tmp_path: Path) -> None:
+    silo = silo_in(tmp_path, ENDLESS)
+    try:
+        await silo.until(queries)
+        queries()[0].send_signal(signal.SIGKILL)
+        await silo.until(lambda: silo.reason == "DatabaseUnreachable")
+        silo.seconds_ahead = state.RETRY_SECONDS
+        await silo.until(queries)
+        assert not silo.starts
+    finally:
+        ENDS["denied"](silo)
+        await silo.until(lambda: not queries())
+    assert not files_in(tmp_path, "snapshot")
+
+
+async def test_a_lasting_fault_waits_for_the_next_agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    silo = silo_in(tmp_path, "SELECT * FROM oncology")
+    await silo.until(lambda: silo.reason == "SnapshotFailed")
+    assert "oncology" not in json.dumps(silo.hub.fc)
+    assert silo.hub.fc["status"]["failure"] == {"reason": "Data"}
+    silo.seconds_ahead = 3600
+    assert not await silo.one_pass()
+    sqlite_with(tmp_path, "CREATE TABLE oncology AS SELECT * FROM t")
+    monkeypatch.setattr(state, "AGENT_RUN", "the next")
+    await silo.until(lambda: silo.starts)
