@@ -39,7 +39,7 @@ def analysis(terms: JobTerms = MASKED, **settings: Any) -> JobTerms:
     ],
 )
 def test_the_site_decides(terms: JobTerms, privacy: dict[str, Any], reason: str) -> None:
-    site = site_file(policy=policy(**privacy), datasets={"named": {"table": {"columns": ["age"]}}})
+    site = site_file(policy=policy(**privacy), datasets={"named": {"path": "/rows", "table": {"columns": ["age"]}}})
     assert decide(client(terms=terms.text), site, {}).reason == reason
 
 
@@ -59,7 +59,7 @@ def test_the_summary_names_the_smallest_part(settings: dict[str, Any], words: st
 
 def test_the_approval_says_which_rules_apply_and_what_they_count() -> None:
     def said(terms: JobTerms, **table: Any) -> str:
-        site = site_file(datasets={"named": {"table": {"columns": ["age"], **table}}})
+        site = site_file(datasets={"named": {"path": "/rows", "table": {"columns": ["age"], **table}}})
         request = request_of(client(terms=terms.text))
         return f"{list(details(request))} {list(leaving(terms, site, request))}"
 
@@ -75,3 +75,9 @@ def test_a_client_without_an_agent_insists_on_secure_aggregation() -> None:
     served = {"analysis_json": json.dumps(terms.analysis), "silos": 3, "min_cohort": 3, "min_examples": 11}
     with pytest.raises(RefusedError, match="Sum needs secure aggregation"):
         agreed_context(PrivacyFile(terms), pb.Welcome(protocol_version=1, config_json="{}", program=served))
+
+
+def test_a_table_without_data_is_refused_before_the_approval() -> None:
+    site = site_file(datasets={"named": {"table": {"columns": ["age"]}}})
+    decision = decide(client(terms=TERMS.text), site, {})
+    assert (decision.reason, "has a table, but no data" in decision.detail) == ("AnalysisNotAllowed", True)

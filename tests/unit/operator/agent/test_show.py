@@ -235,7 +235,7 @@ def test_a_manifest_is_shown_with_the_rule_that_refuses_it(tmp_path: Path, app: 
     silo = Silo(tmp_path)
     site = json.loads(silo.file.read_text())
     site["policy"] |= {"images": [IMAGE], "requireDigest": True}
-    site["datasets"]["named"] = {"table": {"columns": ["Alter"], "allowRoundedResults": allowed}}
+    site["datasets"]["named"] = {"path": "/rows", "table": {"columns": ["Alter"], "allowRoundedResults": allowed}}
     silo.file.write_text(json.dumps(site))
     path = manifest(tmp_path, analysis={**ANALYSIS, "results": "Rounded"}, app=app)
     shown = " ".join(silo.command("show", f"--manifest={path}").split())
