@@ -115,6 +115,7 @@ nav:
   - Run a silo:
       - silo/one-machine.md
       - silo/configure-a-silo.md
+      - silo/data.md
       - silo/data-protection.md
       - silo/series.md
       - silo/audit.md

@@ -118,8 +118,8 @@ class HubWithAgents(Hub):
         return "\n".join([super().story(), *(log.read_text()[-2500:] for log in logs)])
 
 
-@pytest.fixture(scope="module")
-def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
+@contextlib.contextmanager
+def hub_without_silos(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
     folder = tmp_path_factory.mktemp("hub")
     with serving(tmp_path_factory.mktemp("api")) as api, contextlib.ExitStack() as stack:
         install(api, [])
@@ -128,7 +128,12 @@ def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgen
         operator = Operator(api.kubeconfig_for("umbel-system", "umbel-operator"), folder)
         stack.callback(operator.kill)
         operator.start()
-        hub = HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+        yield HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+
+
+@pytest.fixture(scope="module")
+def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
+    with hub_without_silos(tmp_path_factory) as hub, contextlib.ExitStack() as stack:
         for silo in SILOS:
             stack.enter_context(hub.agent(silo, {"process": {"python": sys.executable, "appPath": [str(CODE)]}}))
         hub.await_silos()

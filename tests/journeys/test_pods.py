@@ -17,6 +17,8 @@ from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
 from . import datasets
+from .cohort import run_study
+from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub import person
 from .place import Ending, result_in
 from .pods import HubWithPods, installed_hub
@@ -67,6 +69,14 @@ def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     assert [line.partition("   ")[0] for line in lines[:-1]] == ["24 examples", "round 1/3", "round 2/3", "round 3/3"]
     assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
     assert "the whole training, alone" in umbel("agent", "audit", *where)
+
+
+def test_a_study_on_cohorts_from_databases(hub: HubWithPods, tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        hospitals = [stack.enter_context(hospital_in_pods(hub, number)) for number in (1, 2, 3)]
+        hub.await_silos()
+        check_by_helm(hub, hospitals[0])
+        run_study(hub, hospitals, partial(add_image, hub), tmp_path)
 
 
 @pytest.mark.frameworks

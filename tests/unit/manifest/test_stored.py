@@ -86,7 +86,7 @@ def test_the_commands_warn(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
     assert run(["new", str(tmp_path / "job"), "--template=numpy"]) == 0
     job, site = tmp_path / "job/job.yaml", tmp_path / "site.yaml"
     job.write_text(job.read_text().replace("config: {", "config: {positive: Y, "))
-    site.write_text("silo: a\ndatasets: {d: {table: {columns: [x, y]}}}\n")
+    site.write_text("silo: a\ndatasets: {d: {volumeClaim: d, table: {columns: [x, y]}}}\n")
     for command, field in (
         (["simulate", str(job), "--quiet", f"--out={tmp_path}/out"], "spec.app.config.positive: Y"),
         (["compare", str(job), "--quiet", f"--out={tmp_path}/compared"], "spec.app.config.positive: Y"),

@@ -79,5 +79,5 @@ def test_a_client_without_an_agent_insists_on_secure_aggregation() -> None:
 
 def test_a_table_without_data_is_refused_before_the_approval() -> None:
     site = site_file(datasets={"named": {"table": {"columns": ["age"]}}})
-    decision = decide(client(terms=TERMS.text), site, {})
+    decision = decide(client(terms=analysis().text), site, {})
     assert (decision.reason, "has a table, but no data" in decision.detail) == ("AnalysisNotAllowed", True)
