@@ -19,12 +19,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.common.failure import DATA
+from umbel.common.protocol_features import COLUMNS
 from umbel.errors import UmbelError
 from umbel.manifest.merging import DATA_KEY, PREPARED
 
 KEY: Final = DATA_KEY
 MOST_LISTED: Final = 10
-COLUMNS: Final = "agreed-columns"  # a feature in Welcome, and a key of a model's metadata; see `umbel.core.columns`
 
 
 class DataMismatch(UmbelError, ValueError):

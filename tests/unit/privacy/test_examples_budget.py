@@ -10,10 +10,10 @@ import pytest
 
 import umbel
 from umbel.client.checked_client import CheckedClient, SiloInfo
-from umbel.client.protection import Protection
-from umbel.client.running_task import RunningTask
+from umbel.client.privacy.protection import Protection
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import TaskRequest
+from umbel.client.work.running_task import RunningTask
 from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
 from umbel.job import parse, resolve
@@ -98,7 +98,7 @@ class Claiming(umbel.Client):
         return 0.25
 
     def fit(self, parameters, ctx):
-        ctx._dp_sgd.noise_multiplier = 1.0 if self.ensures else None
+        umbel.sdk.context.call_of(ctx).dp_sgd.noise_multiplier = 1.0 if self.ensures else None
         return umbel.Update({"w": parameters["w"] + 1}, {"loss": 0.25})
 
 

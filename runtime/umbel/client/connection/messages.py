@@ -1,0 +1,152 @@
+"""Translates between the protocol's messages and the client's own types."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Sequence
+from importlib import metadata
+from typing import Any
+
+from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
+from umbel.client.work.running_task import Reply, RunningTask
+from umbel.common.protocol_features import (
+    ALGORITHMS,
+    COUNTS_PARTICIPATIONS,
+    ENCODED_MODELS,
+    HALF_PRECISION,
+    INITIAL_VALIDATION,
+    MODEL_DIFFERENCES,
+)
+from umbel.core.task_batch import JoinedJob
+from umbel.tensors.codecs import CODECS, INT4, INT8_TENSORS
+from umbel.tensors.frozen import patterns
+from umbel.tensors.layout import DTYPES, Layout, LayoutError, Tensor
+from umbel.wire import umbel_pb2 as pb
+
+PROTOCOL_VERSIONS = (1,)
+TRAINING_FEATURES = (
+    HALF_PRECISION,
+    ENCODED_MODELS,
+    INT8_TENSORS,
+    INT4,
+    ALGORITHMS,
+    COUNTS_PARTICIPATIONS,
+    INITIAL_VALIDATION,
+)  # for Hello
+UNBOUNDED = (-math.inf, math.inf)
+
+
+def layout(message: pb.Layout) -> Layout:
+    """Converts a layout. Raises LayoutError for a dtype that only newer versions know."""
+    for t in message.tensors:
+        if t.dtype not in DTYPES:
+            raise LayoutError(f"tensor {t.name!r} is {t.dtype}, which this version does not know; update it")
+    tensors = (Tensor(t.name, t.dtype, tuple(int(n) for n in t.shape), t.offset, t.buffer) for t in message.tensors)
+    return Layout(tuple(tensors)).with_frozen(message.frozen)
+
+
+def private_patterns(welcome: pb.Welcome) -> list[str]:
+    """Returns the patterns for parameters that this silo trains and keeps.
+
+    The server adds the names of frozen weights to them, for older clients.
+    """
+    frozen = set(patterns(welcome.model_layout.frozen))
+    return [pattern for pattern in welcome.local_parameters if pattern not in frozen]
+
+
+def ranges(welcome: pb.Welcome) -> dict[str, tuple[float, float]]:
+    """Returns every metric that the server uses, with its range. Older servers do not tell them; then this is empty."""
+    return {
+        m.name: (m.min if m.HasField("min") else -math.inf, m.max if m.HasField("max") else math.inf)
+        for m in welcome.metrics
+    }
+
+
+def hello(features: Sequence[str] = TRAINING_FEATURES) -> pb.ClientMessage:
+    software = f"umbel-python/{metadata.version('umbel')}"
+    return pb.ClientMessage(hello=pb.Hello(protocol_versions=PROTOCOL_VERSIONS, features=features, software=software))
+
+
+def declare(num_examples: int, receipt: int = 0, weight: int = 0) -> pb.ClientMessage:
+    return pb.ClientMessage(declare=pb.Declare(num_examples=num_examples, receipt=receipt, weight=weight))
+
+
+def stored() -> pb.ClientMessage:
+    return pb.ClientMessage(stored=pb.Stored())
+
+
+def job(welcome: pb.Welcome) -> JoinedJob:
+    config = json.loads(welcome.config_json or "{}")
+    model = layout(welcome.model_layout)
+    return JoinedJob(
+        welcome.job_uid,
+        welcome.seed,
+        config,
+        model,
+        tuple(private_patterns(welcome)),
+        ranges(welcome),
+        algorithm=welcome.algorithm.name,
+        parameters=dict(welcome.algorithm.parameters),
+        broadcasts=tuple(welcome.algorithm.broadcasts),
+        replies=tuple(welcome.algorithm.replies),
+        codec=welcome.update_codec if welcome.update_codec in CODECS else "",  # a newer server may allow others
+        max_abs=welcome.max_abs,
+        weight=welcome.weight,
+        single_updates=welcome.single_updates,
+        model_differences=MODEL_DIFFERENCES in welcome.features,
+    )
+
+
+def task_request(task: pb.Task, *, buffer_values: bool) -> TaskRequest:
+    return TaskRequest(
+        train=task.phase == pb.TRAIN,
+        round=task.round,
+        strategy=task.strategy,
+        strategy_parameters=dict(task.strategy_parameters),
+        training_loss=task.training_loss,
+        accepts_partial=task.accepts_partial,
+        rounds=task.rounds,
+        buffer_values=buffer_values,
+        token=f"{task.epoch}/{task.round}/{task.attempt}",
+        **_committed(task),
+    )
+
+
+def ending(finished: pb.Finished) -> TaskRequest:
+    return TaskRequest(train=False, round=finished.model_version, **_committed(finished))
+
+
+def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
+    if not message.HasField("committed"):
+        return {}
+    said = message.committed
+    best = said.best_round if said.HasField("best_round") else None
+    return {"receipt": said.receipt, "committed_round": said.round, "best_round": best, "published": {**said.published}}
+
+
+def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
+    """Converts the result of a task into a message. ``length`` is the size of an update in bytes, as it is sent."""
+    task = running.task
+    if isinstance(result, DeclinedReply) and result.done:
+        return running.declined(pb.DECLINE_DONE)
+    if isinstance(result, DeclinedReply):
+        return running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
+    named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}
+    if isinstance(result, EvaluationReply):
+        named["pooled"] = {name: pb.Cells(**cells) for name, cells in result.pooled.items()}
+        return pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics)
+    return pb.UpdateHeader(
+        **named,
+        length=length,
+        codec=codec,
+        steps_done=result.steps_done,
+        steps_planned=result.steps_planned,
+        cut_short=result.cut_short,
+        resumed=result.resumed,
+        closing=result.closing,
+        lost_rounds=result.lost_rounds,
+        gradients=result.gradients,
+        scalars=result.scalars,
+        receipt=result.receipt,
+    )

@@ -1,0 +1,80 @@
+"""Reports the end of a client to the program that runs it: that the job has ended, and which final model is stored.
+
+The site's agent sees the exit status and a short message, which never contains text of the user's code. Kubernetes
+starts a container again whenever it ends. Therefore a pod's client ends once after the job has ended. When it is
+started again, it only waits to be removed, and does not connect to a server that is gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from safetensors import SafetensorError, safe_open
+
+from umbel.client.reporting import sent_rounds
+from umbel.client.reporting.notices import failing
+from umbel.common.files import replace
+
+log = logging.getLogger("umbel.client")
+
+MESSAGE = Path("/dev/termination-log")  # Kubernetes' terminationMessagePath
+MARK = Path("/tmp/umbel-ended")  # in the pod's own emptyDir, which is kept until the pod is removed
+
+
+def final_job(state: Path) -> str | None:
+    """Returns the uid of the job whose final model is in ``state``, or None if there is none."""
+    return _final_metadata(state).get("job_uid")
+
+
+def final_round(state: Path, job: str) -> int | None:
+    """Returns the round of the job's final model in ``state``, or None if there is none or it belongs to another
+    job."""
+    said = _final_metadata(state)
+    try:
+        return int(said["round"]) if said["job_uid"] == job else None
+    except (KeyError, ValueError):
+        return None
+
+
+def _final_metadata(state: Path) -> dict[str, str]:
+    """Returns the metadata of the final model, or {} if there is none."""
+    try:
+        with safe_open(str(state / "model.safetensors"), framework="numpy") as file:
+            return file.metadata() or {}
+    except (OSError, SafetensorError):
+        return {}
+
+
+def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> None:
+    """Writes the message to each of ``reports``, atomically where that is possible."""
+    said = {"outcome": outcome, "final": final_round(state, job)} | ({"codeFailed": True} if failing(state) else {})
+    rounds = sent_rounds.summary(state, job)
+    message = json.dumps(said if rounds is None else {**said, "sent": rounds})
+    for path in reports:
+        try:
+            _write(path, message)
+        except OSError as error:
+            log.warning("%s cannot be written: %s", path, error.strerror)
+
+
+def say_too_small(advised: Mapping[str, str]) -> None:
+    """Tells a pod's agent how much memory or volume the job needs. The client's log has the same numbers."""
+    with contextlib.suppress(OSError):
+        _write(MESSAGE, json.dumps({"needs": advised}))
+
+
+async def wait_to_be_stopped() -> None:
+    log.info("this silo's part has ended; waiting to be stopped")
+    await asyncio.Event().wait()
+
+
+def _write(path: Path, message: str) -> None:
+    if path == MESSAGE:  # this file is a mount and cannot be replaced
+        path.write_text(message)
+        return
+    replace(path, message.encode())
