@@ -13,11 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from docs.data_page import dataset, recipe
 from manifests import job_manifest
 from process.harness import processes
 from umbel_cluster import postgres
-
-from docs.data_page import dataset, recipe
 
 from . import datasets
 from .hub import Hub

@@ -7,9 +7,8 @@ from collections.abc import Iterator
 
 import yaml
 from commands import umbel
-from umbel_cluster import charts, postgres
-
 from docs.data_page import recipe
+from umbel_cluster import charts, postgres
 
 from .cohort import COHORT_POLICY, Hospital, cohort_from, fill_warehouse
 from .pods import HubWithPods

@@ -12,14 +12,13 @@ from umbel.errors import CliError
 from umbel_operator import kube, names
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests, path_check
-from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods
+from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods, find_agent_image
 from umbel_operator.agent.backends.kubernetes.manifests import TRIAL, TRIAL_OF, Object
 from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.federatedclient import CLIENT, SILO, ServerAddress
 from umbel_operator.agent.settings.site_datasets import STATE
 from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
-AGENTS = "app.kubernetes.io/name=umbel-agent"
 CONTAINER = "client"
 MODEL_FOLDER = "/umbel-trial-model"
 OUT_OF_REACH = (0, 502, 503, 504)  # statuses of an API server that restarts, or of a link that is down
@@ -35,7 +34,7 @@ async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
         running = sum(bool(deployment["spec"]["replicas"]) for deployment in deployments)
         return running + await count_trial_pods(api, namespace, silo)
 
-    pod = trial_pod(trial, namespace, await _agent_image(api, namespace))
+    pod = trial_pod(trial, namespace, await find_agent_image(api, namespace))
     await trial.wait_for_turn(count_others)
     try:
         await api.create(no_connections(name, namespace))
@@ -84,14 +83,6 @@ def no_connections(name: str, namespace: str) -> Object:
         "metadata": {"name": name, "namespace": namespace, "labels": {names.MANAGED_BY: "umbel", TRIAL: name}},
         "spec": {"podSelector": {"matchLabels": {TRIAL: name}}, "policyTypes": ["Ingress", "Egress"]},
     }
-
-
-async def _agent_image(api: kube.Kube, namespace: str) -> path_check.AgentImage | None:
-    """Returns the image with which the chart's agent checks that a `subPath` exists."""
-    for deployment in await api.list(kube.DEPLOYMENT, namespace, selector=AGENTS):
-        variables = deployment["spec"]["template"]["spec"]["containers"][0].get("env") or ()
-        return path_check.AgentImage.of({variable["name"]: variable.get("value", "") for variable in variables})
-    return None
 
 
 async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:

@@ -32,6 +32,7 @@ from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import TO_BE_ASKED, UNKNOWN_DATASET, decide
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.on_demand import on_snapshot
 from umbel_operator.agent.trials import on_machine
 from umbel_operator.agent.trials.folders import trial_folder
 from umbel_operator.agent.trials.in_pod import MODEL_FOLDER, run_in_pod
@@ -207,10 +208,12 @@ async def _run(trial: Trial, place: Path | SiloNamespace, output: TrialOutput, *
     entry = entries.tried(trial.client, site, user_name(), whole=trial.request.train, shared=share)
     if isinstance(place, SiloNamespace):
         await writer.append(record_store(site.silo, place), [entry])
-        return await _run_with_claim(trial, place, output)
+        async with on_snapshot(trial, place, record_store(site.silo, place)) as with_data:
+            return await _run_with_claim(with_data, place, output)
     async with trial_folder(trial, StateDirectory(place)) as folder:
         await writer.append(record_store(site.silo, place), [entry])
-        return await _run_in_folder(trial, folder, ModelFolders(place, trial.client.job.name), output)
+        async with on_snapshot(trial, folder, record_store(site.silo, place)) as with_data:
+            return await _run_in_folder(with_data, folder, ModelFolders(place, trial.client.job.name), output)
 
 
 async def _run_in_folder(trial: Trial, folder: Path, models: ModelFolders, output: TrialOutput) -> int:

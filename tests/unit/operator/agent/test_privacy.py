@@ -136,7 +136,10 @@ def test_an_approval_shows_and_binds_terms_and_the_earlier_job() -> None:
 )
 def test_an_analysis_gets_only_what_is_on_offer(table: Any, step: Any, reason: str) -> None:
     terms = replace(PLAIN, program="p:p", analysis={"columns": {"age": {}, "died": {}}, "steps": [step]})
-    assert decide(client(terms=terms.text), site_file(datasets={"named": {"path": "/rows", "table": table}}), {}).reason == reason
+    assert (
+        decide(client(terms=terms.text), site_file(datasets={"named": {"path": "/rows", "table": table}}), {}).reason
+        == reason
+    )
 
 
 def test_a_job_does_not_continue_one_that_could_see_more() -> None:
