@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 from collections.abc import Iterator
+from typing import Any
 
 import sqlalchemy
 from sqlalchemy import Connection, Engine, exc
@@ -37,7 +38,7 @@ def read_only_connection(url: str, password: str | None) -> Iterator[Connection]
             connection.exec_driver_sql(READ_ONLY[engine.dialect.name])
         yield connection
     except (exc.DBAPIError, engine.dialect.loaded_dbapi.Error) as error:
-        cause = getattr(error, "orig", error)
+        cause: Any = getattr(error, "orig", error)
         is_lost = connection.invalidated or engine.dialect.is_disconnect(cause, connection.connection, None)
         if is_lost or BUSY.search(str(cause)) or str(getattr(cause, "sqlstate", "")).startswith(TEMPORARY_STATES):
             raise SnapshotError(f"the query was broken off: {quote(cause, password)}", is_temporary=True) from None
