@@ -132,14 +132,14 @@ def plan_stop(managed: ManagedClient) -> ClientPlan:
 def plan_error_report(client: FederatedClient, condition: Condition, now: float) -> ClientPlan:
     """Plans the status after a failed reconcile: only the condition Ready changes."""
     before = {entry["type"]: entry for entry in client.status.get("conditions") or ()}
-    kept = [
+    unchanged = [
         Condition(type_, before[type_]["status"], before[type_]["reason"], before[type_].get("message", ""))
         for type_ in (ACCEPTED, FINISHED, PEERS_PINNED)
         if type_ in before
     ]
     final = (client.status.get("finalModel") or {}).get("round")
     request = client.status.get("certificateRequest") or ""
-    return ClientPlan(status=_status(client, (*kept, condition), request, final, now, _reported(client)))
+    return ClientPlan(status=_status(client, (*unchanged, condition), request, final, now, _reported(client)))
 
 
 # ---- pieces

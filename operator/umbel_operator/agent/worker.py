@@ -279,10 +279,10 @@ class Worker:
         places.give_back(self.name)
         return True
 
-    async def _note(self, *noted: dict[str, Any]) -> None:
+    async def _note(self, *contents: dict[str, Any]) -> None:
         record = self._context.record
-        if record is not None and noted:
-            record.note(*noted)
+        if record is not None and contents:
+            record.note(*contents)
             await record.saved()
 
     async def _observe_without_client(self) -> ManagedClient:
@@ -366,10 +366,10 @@ class Worker:
 
 def _unreadable_status(obj: kube.Object) -> kube.Object:
     words = "the agent does not understand this FederatedClient; it may be older than the hub"
-    said = [Condition(type_, "False", INVALID, words) for type_ in (ACCEPTED, READY)]
+    conditions = [Condition(type_, "False", INVALID, words) for type_ in (ACCEPTED, READY)]
     generation = obj["metadata"].get("generation", 1)
     before: list[dict[str, Any]] = client_schema.status_of(obj).get("conditions") or []
-    return {"observedGeneration": generation, "conditions": merge(before, said, generation, time.time())}
+    return {"observedGeneration": generation, "conditions": merge(before, conditions, generation, time.time())}
 
 
 def _newer(obj: kube.Object, than: kube.Object) -> bool:

@@ -117,9 +117,9 @@ def _columns(columns: Mapping[str, Mapping[str, Any]]) -> Iterator[Statement]:
     yield Statement("Columns", "The analysis uses only these columns.", ", ".join(dict.fromkeys(read)))
     definitions = []
     for name, column in columns.items():
-        given = {field: value for field, value in column.items() if value is not False and value not in ([], ())}
-        if given:
-            definitions.append(f"{name}: {json.dumps(given, ensure_ascii=False)}")
+        declared = {field: value for field, value in column.items() if value is not False and value not in ([], ())}
+        if declared:
+            definitions.append(f"{name}: {json.dumps(declared, ensure_ascii=False)}")
     if definitions:
         yield Statement("Definitions", "It reads, recodes and computes its columns as follows.", "\n".join(definitions))
 

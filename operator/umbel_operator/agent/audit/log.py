@@ -47,11 +47,11 @@ class Audit:
         """Records a FederatedClient whose request cannot be read."""
         self._record_change("", decision, {"name": name})
 
-    def _record_change(self, what: str, decision: Decision, entry: dict[str, Any]) -> None:
-        said = what, decision
-        if self._last.get(entry["name"]) == said:
+    def _record_change(self, fingerprint: str, decision: Decision, entry: dict[str, Any]) -> None:
+        latest = fingerprint, decision
+        if self._last.get(entry["name"]) == latest:
             return
-        self._last[entry["name"]] = said
+        self._last[entry["name"]] = latest
         event = "allowed" if decision.allowed else "refused"
         self._record({"event": event, "reason": decision.reason, "detail": decision.detail, **entry})
 

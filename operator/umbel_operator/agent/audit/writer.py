@@ -144,11 +144,11 @@ def _same(one: Entry, other: Entry) -> bool:
     return one["time"] == other["time"] and chain.content_of(one) == chain.content_of(other)
 
 
-def require_intact(found: Chain, store: RecordStore) -> None:
+def require_intact(record: Chain, store: RecordStore) -> None:
     """Raises DamagedRecord."""
-    if found.faults:
+    if record.faults:
         remedy = "restore it from a backup, or keep it as it is and continue with `umbel agent audit --resume`"
-        raise DamagedRecord(f"the audit record in {store.where} is damaged: {found.faults[0]}; {remedy}")
+        raise DamagedRecord(f"the audit record in {store.where} is damaged: {record.faults[0]}; {remedy}")
 
 
 async def append(store: RecordStore, contents: Iterable[Entry]) -> None:
@@ -161,10 +161,10 @@ async def append(store: RecordStore, contents: Iterable[Entry]) -> None:
 async def resume(store: RecordStore, by: str) -> None:
     """Continues a damaged record in a new part, whose first entry names the damage. Leaves an intact one alone."""
     parts = await store.parts()
-    found = chain.read(parts)
-    if found.faults:
-        content = {"audit": chain.RESUMED, "by": by, "faults": found.faults[:10]}
-        entry = chain.linked(content, found.next_number, _now(), chain.seal_of(parts))
+    record = chain.read(parts)
+    if record.faults:
+        content = {"audit": chain.RESUMED, "by": by, "faults": record.faults[:10]}
+        entry = chain.linked(content, record.next_number, _now(), chain.seal_of(parts))
         await store.replace(max(parts) + 1, "", chain.line_of(entry))
 
 

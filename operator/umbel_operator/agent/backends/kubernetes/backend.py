@@ -77,7 +77,7 @@ class KubernetesBackend:
         lists = [self._api.list(kind, self._namespace, selector=selector) for kind in kinds]
         dataset = site.datasets.get(client.dataset) if client else None
         lists.append(self._volume(dataset.volume_claim if dataset else None))
-        deployments, secrets, policies, volumes, pods, named = map(tuple, await _translated(_gather(lists)))
+        deployments, secrets, policies, volumes, pods, data_claims = map(tuple, await _translated(_gather(lists)))
         snapshots = await _translated(self._snapshot_objects(name, expected=bool(dataset and dataset.database)))
         lasting = (obj for obj in snapshots if obj["kind"] != kube.POD.kind)
         foreign = await self._foreign_jobs(name, client, [*deployments, *secrets, *policies, *volumes, *lasting])
@@ -88,7 +88,7 @@ class KubernetesBackend:
             raise BackendError(REFUSED, words, temporary=False)
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
-        seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(named), None), missing)
+        seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(data_claims), None), missing)
         seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}), snapshots=tuple(snapshots))
         if client is None and not (deployments or policies or pods):
             self._watched_rounds.pop(name, None)
@@ -98,11 +98,11 @@ class KubernetesBackend:
             seen = replace(seen, earlier_volume=await self._state_volume(client.continues))
         return PodClient(client, site, seen.without(foreign), self._namespace, self._image)
 
-    async def _foreign_jobs(self, name: str, client: FederatedClient | None, found: list[Object]) -> set[str]:
+    async def _foreign_jobs(self, name: str, client: FederatedClient | None, objects: list[Object]) -> set[str]:
         """Returns the uids of another hub's jobs that have a client of this name. Objects of the client's own job are
         never foreign: they get the label of the agent that runs them now."""
         foreign = set()
-        for obj in found:
+        for obj in objects:
             if self._is_ours(obj):
                 continue
             if client is None or job_uid(obj) != client.job.uid:
@@ -122,30 +122,32 @@ class KubernetesBackend:
         return objects
 
     async def _outlet(self, name: str) -> manifests.Outlet | None:
-        found = manifests.Outlet.of(await _translated(self._api.get(kube.SERVICE, name, self._namespace)))
-        if found is None:
+        outlet = manifests.Outlet.of(await _translated(self._api.get(kube.SERVICE, name, self._namespace)))
+        if outlet is None:
             logs.warning("network.outlet names no Service with a cluster IP; install the chart again", name=name)
-        return found
+        return outlet
 
     async def _state_volume(self, job: JobReference) -> str:
         """Returns the name of the claim with the state that a job has left; "" if there is none."""
         selector = f"{SILO}={self._silo},{CLIENT},{JOB}={job.name},{JOB_NAMESPACE}={job.namespace},{JOB_UID}={job.uid}"
-        found = await _translated(self._api.list(kube.PVC, self._namespace, selector=selector))
-        kept = (obj["metadata"] for obj in found if self._is_ours(obj) and "deletionTimestamp" not in obj["metadata"])
-        return next((str(obj["name"]) for obj in kept), "")
+        claims = await _translated(self._api.list(kube.PVC, self._namespace, selector=selector))
+        usable = (
+            obj["metadata"] for obj in claims if self._is_ours(obj) and "deletionTimestamp" not in obj["metadata"]
+        )
+        return next((str(obj["name"]) for obj in usable), "")
 
     async def _secret_missing(self, client: str, dataset: SiteDataset) -> bool:
         for name, keys in datasets.secrets(dataset).items():
-            found = await _translated(self._api.get(kube.SECRET, name, self._namespace))
-            fault = datasets.secret_fault(name, self._namespace, keys, found)
+            secret = await _translated(self._api.get(kube.SECRET, name, self._namespace))
+            fault = datasets.secret_fault(name, self._namespace, keys, secret)
             if fault:
                 logs.warning(fault, client=client)
                 return True
         return False
 
     async def _volume(self, claim: str | None) -> list[Object]:
-        found = await self._api.get(kube.PVC, claim, self._namespace) if claim else None
-        return [found] if found else []
+        volume = await self._api.get(kube.PVC, claim, self._namespace) if claim else None
+        return [volume] if volume else []
 
     async def execute(self, plan: ClientPlan) -> None:
         for action in plan.actions:
@@ -163,8 +165,8 @@ class KubernetesBackend:
         kinds = (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK_POLICY, kube.PVC)
         lists = [self._api.list(kind, self._namespace, selector=f"{SILO}={self._silo},{CLIENT}") for kind in kinds]
         lists.append(self._api.list(kube.PVC, self._namespace, selector=f"{SILO}={self._silo},{SNAPSHOT_OF}"))
-        found = await _translated(_gather(lists))
-        return [obj for items in found for obj in items if manifests.RETAINED not in obj["metadata"]["labels"]]
+        by_kind = await _translated(_gather(lists))
+        return [obj for items in by_kind for obj in items if manifests.RETAINED not in obj["metadata"]["labels"]]
 
     def _is_ours(self, obj: Object) -> bool:
         """Whether an object belongs to this agent's hub. One without the hub's label does, because earlier versions did

@@ -11,7 +11,7 @@ from dataclasses import replace
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreatePod, DeleteObject, SetAnnotations
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
-from umbel_operator.agent.federatedclient import CLIENT, FederatedClient
+from umbel_operator.agent.federatedclient import JOB_UID, SILO, FederatedClient
 from umbel_operator.agent.managed_client import GOING_SECONDS
 from umbel_operator.agent.plan import Draft, Object
 from umbel_operator.agent.settings.site import SiteFile
@@ -36,7 +36,8 @@ class ClientSnapshot:
         image: AgentImage | None,
     ) -> None:
         self.name = f"{manifests.volume_name(client)}-snapshot"
-        labels = {name: value for name, value in client.labels.items() if name != CLIENT} | {SNAPSHOT_OF: client.name}
+        # Without the labels of the client and the job, by which the claim with the client's state is found.
+        labels = {SILO: client.silo, JOB_UID: client.job.uid, SNAPSHOT_OF: client.name}
         self._wanted = pod_objects.PodObjects(self.name, namespace, labels, site, client.dataset)
         self._image = image
         self._own = {obj["kind"]: obj for obj in objects if obj["metadata"]["name"] == self.name}

@@ -37,28 +37,28 @@ def mounts(dataset: SiteDataset) -> Iterator[Object]:
 
 def environment(dataset: SiteDataset, plain: Mapping[str, str]) -> list[Object]:
     """Returns a container's `env`. ``plain``: the variables that the dataset's are merged into."""
-    found: dict[str, Object] = {name: {"value": value} for name, value in {**plain, **dataset.env}.items()}
+    sources: dict[str, Object] = {name: {"value": value} for name, value in {**plain, **dataset.env}.items()}
     for one in dataset.secret_env:
-        found[one.name] = {"valueFrom": {"secretKeyRef": {"name": one.secret, "key": one.key or one.name}}}
-    return [{"name": name, **source} for name, source in found.items()]
+        sources[one.name] = {"valueFrom": {"secretKeyRef": {"name": one.secret, "key": one.key or one.name}}}
+    return [{"name": name, **source} for name, source in sources.items()]
 
 
 def secrets(dataset: SiteDataset) -> dict[str, set[str]]:
     """Returns the keys that are needed, by the name of their Secret."""
-    found: dict[str, set[str]] = {}
+    keys_by_secret: dict[str, set[str]] = {}
     wanted = [(one.secret, one.sub_path) for one in dataset.volumes]
     wanted += [(one.secret, one.key or one.name) for one in dataset.secret_env]
     for name, key in wanted:
         if name is not None:
-            found.setdefault(name, set()).update([key] if key else ())
-    return found
+            keys_by_secret.setdefault(name, set()).update([key] if key else ())
+    return keys_by_secret
 
 
-def secret_fault(name: str, namespace: str, keys: set[str], found: Object | None) -> str:
+def secret_fault(name: str, namespace: str, keys: set[str], secret: Object | None) -> str:
     """Returns what is wrong with a Secret, for the silo's administrator; "" if nothing is."""
-    if found is None:
+    if secret is None:
         return f"there is no Secret {name} in namespace {namespace}; create it, or correct the site file"
-    missing = ", ".join(sorted(keys - (found.get("data") or {}).keys()))
+    missing = ", ".join(sorted(keys - (secret.get("data") or {}).keys()))
     if missing:
         return f"Secret {name} in namespace {namespace} has no key {missing}; add it, or correct the site file"
     return ""

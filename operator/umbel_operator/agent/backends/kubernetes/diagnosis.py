@@ -73,8 +73,8 @@ def diagnose(
         return _pending(pending_seconds)
     if queued([pod]):
         return not_ready(QUEUED, "its pod waits for admission by a queue of the silo's cluster")
-    found = _path_diagnosis(pod) or _container_diagnosis(pod, now, shares_exceptions)
-    return found or _pod_diagnosis(pod, list(unbound), pending_seconds)
+    diagnosis = _path_diagnosis(pod) or _container_diagnosis(pod, now, shares_exceptions)
+    return diagnosis or _pod_diagnosis(pod, list(unbound), pending_seconds)
 
 
 def newest(pods: Iterable[Object]) -> Object | None:
@@ -102,14 +102,14 @@ def rounds_until_stopped(pods: Iterable[Object], known: Mapping[str, str] | None
 
     The message with the highest round counts, because an evicted pod can be listed for longer than its successor.
     """
-    found = dict(known or {})
+    rounds_by_job = dict(known or {})
     for pod in sorted(pods, key=_age):
         uid = (pod["metadata"].get("labels") or {}).get(JOB_UID, "")
         for ended in reversed(list(_ends(_container(pod)))):
             rounds = rounds_so_far(ended.get("message") or "")
             if rounds is not None:
-                found[uid] = max(rounds, found.get(uid, ""), key=_highest_round)
-    return found
+                rounds_by_job[uid] = max(rounds, rounds_by_job.get(uid, ""), key=_highest_round)
+    return rounds_by_job
 
 
 def _highest_round(rounds: str) -> int:
@@ -197,12 +197,12 @@ def _end_diagnosis(last: Object, shares_exceptions: bool) -> Diagnosis:
         return failed(OUT_OF_MEMORY, "the client used more memory than its limit", MEMORY)
     if code == exit_codes.MISCONFIGURED:
         words = "the server refused the client, or its code failed (exit code 2): its log in the silo says which"
-        found = gave_up(message, shares_exceptions) or not_ready(REFUSED, words)
+        diagnosis = gave_up(message, shares_exceptions) or not_ready(REFUSED, words)
         settings = settings_to_raise(message)
         if settings:
             words = f"the model does not fit; raise {settings} or more, and apply the job as a new one"
-            return replace(not_ready(REFUSED, words), failure=found.failure)
-        return found
+            return replace(not_ready(REFUSED, words), failure=diagnosis.failure)
+        return diagnosis
     return not_ready(CRASH_LOOP, f"the client ends with exit code {code} and is started again")
 
 
@@ -214,12 +214,12 @@ def _pod_diagnosis(pod: Object, unbound: list[str], pending_seconds: float) -> D
         return not_ready(PENDING, f"its pod was ended by the silo's cluster ({known}) and is being replaced")
     scheduled = find((pod.get("status") or {}).get("conditions"), "PodScheduled")
     if scheduled.get("status") == "False" and scheduled.get("reason") in ("Unschedulable", "SchedulerError"):
-        said = scheduled.get("message") or ""
+        message = scheduled.get("message") or ""
         # Most volumes are bound only when their pod has a node. So only the scheduler's message tells whether it waits
         # for an unbound volume.
-        if unbound and re.search("volume|free storage", said, re.IGNORECASE):
+        if unbound and re.search("volume|free storage", message, re.IGNORECASE):
             return not_ready(VOLUME_NOT_BOUND, f"not bound: {', '.join(unbound)}")
-        lacking = re.findall(r"Insufficient ([A-Za-z0-9./-]{1,64}?)[,.;]?(?=\s|$)", said)
+        lacking = re.findall(r"Insufficient ([A-Za-z0-9./-]{1,64}?)[,.;]?(?=\s|$)", message)
         return not_ready(UNSCHEDULABLE, f"no node of the silo takes the pod{_not_enough(lacking)}")
     return _pending(pending_seconds)
 

@@ -130,8 +130,8 @@ def network_policy(
 
 def _proxy_ports(environment: Mapping[str, str]) -> set[int]:
     """Returns the port of the proxy that the site file sets for its clients."""
-    found = (value for name, value in environment.items() if name.lower() in proxies.NAMES)
-    urls = (urlsplit(value if "://" in value else f"http://{value}") for value in found if value)
+    addresses = (value for name, value in environment.items() if name.lower() in proxies.NAMES)
+    urls = (urlsplit(value if "://" in value else f"http://{value}") for value in addresses if value)
     return {url.port or 80 for url in urls}
 
 
@@ -187,77 +187,79 @@ def deployment(client: FederatedClient, site: SiteFile, namespace: str, server: 
     )
 
 
-def with_earlier_state(made: Object, client: FederatedClient, claim: str) -> Object:
+def with_earlier_state(deployment: Object, client: FederatedClient, claim: str) -> Object:
     """Lets the client of a Deployment read the state volume of the job that it continues."""
-    made = copy.deepcopy(made)
-    del made["metadata"]["annotations"][DIGEST]
-    pod = made["spec"]["template"]["spec"]
+    deployment = copy.deepcopy(deployment)
+    del deployment["metadata"]["annotations"][DIGEST]
+    pod = deployment["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     pod["volumes"].append({"name": "earlier", "persistentVolumeClaim": {"claimName": claim}})
     container["volumeMounts"].append({"name": "earlier", "mountPath": EARLIER, "readOnly": True})
     container["env"] += [{"name": k, "value": v} for k, v in client_variables.earlier_state(client, EARLIER).items()]
-    return stamped(made)
+    return stamped(deployment)
 
 
-def without_proxy_for(made: Object, host: str) -> Object:
+def without_proxy_for(deployment: Object, host: str) -> Object:
     """Keeps the client of a Deployment from using a proxy of the site file for its connections to ``host``."""
-    made = copy.deepcopy(made)
-    del made["metadata"]["annotations"][DIGEST]
-    (container,) = made["spec"]["template"]["spec"]["containers"]
-    given = {entry["name"]: entry.get("value", "") for entry in container["env"]}
-    if any(name.lower() in proxies.NAMES for name in given):
-        listed = ",".join(filter(None, (given.get("no_proxy") or given.get("NO_PROXY"), host)))
+    deployment = copy.deepcopy(deployment)
+    del deployment["metadata"]["annotations"][DIGEST]
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    variables = {entry["name"]: entry.get("value", "") for entry in container["env"]}
+    if any(name.lower() in proxies.NAMES for name in variables):
+        listed = ",".join(filter(None, (variables.get("no_proxy") or variables.get("NO_PROXY"), host)))
         others = [entry for entry in container["env"] if entry["name"] != "no_proxy"]
         container["env"] = [*others, {"name": "no_proxy", "value": listed}]
-    return stamped(made)
+    return stamped(deployment)
 
 
-def with_gpu_check(made: Object, client: FederatedClient, site: SiteFile) -> Object:
+def with_gpu_check(deployment: Object, client: FederatedClient, site: SiteFile) -> Object:
     """Makes the container of a Deployment unready while its client does not see the GPU that it has requested. This is
     not part of the digest, so that it restarts no client that an earlier version has started."""
     variables = client_variables.gpu(client, site)
     if variables:
-        made = copy.deepcopy(made)
-        (container,) = made["spec"]["template"]["spec"]["containers"]
-        given = {entry["name"] for entry in container["env"]}
-        container["env"] += [{"name": name, "value": value} for name, value in variables.items() if name not in given]
+        deployment = copy.deepcopy(deployment)
+        (container,) = deployment["spec"]["template"]["spec"]["containers"]
+        already_set = {entry["name"] for entry in container["env"]}
+        container["env"] += [
+            {"name": name, "value": value} for name, value in variables.items() if name not in already_set
+        ]
         probe = ["test", "!", "-e", f"{STATE}/{GPU_MISSING}"]
         container["readinessProbe"] = {"exec": {"command": probe}, "periodSeconds": 5, "timeoutSeconds": 10}
-    return made
+    return deployment
 
 
-def with_table(made: Object, client: FederatedClient, site: SiteFile) -> Object:
+def with_table(deployment: Object, client: FederatedClient, site: SiteFile) -> Object:
     """Gives the client of a Deployment its table's settings. They have their own digest, so that they restart no client
     that an earlier version has started."""
-    made = copy.deepcopy(made)
-    made["metadata"]["annotations"][TABLE_DIGEST] = client_variables.table_digest(client, site)
-    (container,) = made["spec"]["template"]["spec"]["containers"]
-    given = {entry["name"] for entry in container["env"]}
+    deployment = copy.deepcopy(deployment)
+    deployment["metadata"]["annotations"][TABLE_DIGEST] = client_variables.table_digest(client, site)
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    already_set = {entry["name"] for entry in container["env"]}
     variables = client_variables.table(client, site)
-    container["env"] += [{"name": name, "value": value} for name, value in variables.items() if name not in given]
-    return made
+    container["env"] += [{"name": name, "value": value} for name, value in variables.items() if name not in already_set]
+    return deployment
 
 
-def table_digest_of(found: Object) -> str:
-    return str((found["metadata"].get("annotations") or {}).get(TABLE_DIGEST, ""))
+def table_digest_of(deployment: Object) -> str:
+    return str((deployment["metadata"].get("annotations") or {}).get(TABLE_DIGEST, ""))
 
 
-def earlier_deployment(made: Object) -> Object:
+def earlier_deployment(deployment: Object) -> Object:
     """Returns the Deployment as earlier versions made it, without a volume for shared memory."""
-    made = copy.deepcopy(made)
-    made["metadata"]["annotations"].pop(TABLE_DIGEST, None)
-    del made["metadata"]["annotations"][DIGEST]
-    pod = made["spec"]["template"]["spec"]
+    deployment = copy.deepcopy(deployment)
+    deployment["metadata"]["annotations"].pop(TABLE_DIGEST, None)
+    del deployment["metadata"]["annotations"][DIGEST]
+    pod = deployment["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     for entries in (pod["volumes"], container["volumeMounts"]):
         entries[:] = [entry for entry in entries if entry["name"] != "shared"]
-    return stamped(made)
+    return stamped(deployment)
 
 
-def server_of(found: Mapping[str, Any]) -> ServerAddress | None:
+def server_of(deployment: Mapping[str, Any]) -> ServerAddress | None:
     """Returns the server that a Deployment was made for."""
     try:
-        url, name = json.loads(found["metadata"]["annotations"][SERVER])
+        url, name = json.loads(deployment["metadata"]["annotations"][SERVER])
     except (KeyError, TypeError, ValueError):
         return None
     return ServerAddress(url, name)

@@ -48,8 +48,8 @@ class AgentImage:
         """Returns None for an agent that the chart has not started."""
         if not environment.get(VARIABLE):
             return None
-        given = json.loads(environment[VARIABLE])
-        return cls(given["name"], given["pullPolicy"], tuple(secret["name"] for secret in given["pullSecrets"] or ()))
+        image = json.loads(environment[VARIABLE])
+        return cls(image["name"], image["pullPolicy"], tuple(secret["name"] for secret in image["pullSecrets"] or ()))
 
 
 def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
@@ -92,13 +92,13 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
     return deployment
 
 
-def needs_other_image(wanted: Object, found: Object, pods: Iterable[Object]) -> bool:
-    """Whether a pod of the Deployment ``found`` cannot pull the check's image, and ``wanted`` pulls it another way."""
+def needs_other_image(wanted: Object, existing: Object, pods: Iterable[Object]) -> bool:
+    """Whether a pod of the Deployment ``existing`` cannot pull the check's image, and ``wanted`` pulls it another way."""
     checks = (container for pod in pods for container in pod.get("status", {}).get("initContainerStatuses", ()))
     reasons = (
         check.get("state", {}).get("waiting", {}).get("reason") for check in checks if check["name"] == CONTAINER
     )
-    return any(reason in PULL_ERRORS for reason in reasons) and _how_pulled(wanted) != _how_pulled(found)
+    return any(reason in PULL_ERRORS for reason in reasons) and _how_pulled(wanted) != _how_pulled(existing)
 
 
 def _how_pulled(deployment: Object) -> tuple[object, ...]:

@@ -61,17 +61,17 @@ class ClusterObjects:
     def without(self, jobs: Collection[str]) -> ClusterObjects:
         """Leaves out the objects of the jobs with these uids."""
 
-        def kept(found: tuple[Object, ...]) -> tuple[Object, ...]:
-            return tuple(obj for obj in found if job_uid(obj) not in jobs)
+        def of_other_jobs(objects: tuple[Object, ...]) -> tuple[Object, ...]:
+            return tuple(obj for obj in objects if job_uid(obj) not in jobs)
 
         return replace(
             self,
-            deployments=kept(self.deployments),
-            secrets=kept(self.secrets),
-            network_policies=kept(self.network_policies),
-            volumes=kept(self.volumes),
-            pods=kept(self.pods),
-            snapshots=kept(self.snapshots),
+            deployments=of_other_jobs(self.deployments),
+            secrets=of_other_jobs(self.secrets),
+            network_policies=of_other_jobs(self.network_policies),
+            volumes=of_other_jobs(self.volumes),
+            pods=of_other_jobs(self.pods),
+            snapshots=of_other_jobs(self.snapshots),
             watched_rounds={uid: rounds for uid, rounds in self.watched_rounds.items() if uid not in jobs},
         )
 
@@ -121,8 +121,8 @@ class PodClient:
     @property
     def first_started(self) -> float | None:
         """The state volume is made for the first start, and outlives all other objects."""
-        made = ((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
-        return seconds(made) if made else None
+        created_at = ((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
+        return seconds(created_at) if created_at else None
 
     @property
     def state_id(self) -> str:
@@ -130,8 +130,8 @@ class PodClient:
 
     @property
     def runs(self) -> bool:
-        found = self._own(self._seen.deployments)
-        return found is not None and bool(found["spec"].get("replicas"))
+        deployment = self._own(self._seen.deployments)
+        return deployment is not None and bool(deployment["spec"].get("replicas"))
 
     @property
     def is_pending(self) -> bool:
@@ -143,8 +143,8 @@ class PodClient:
 
     @property
     def rounds_sent(self) -> str | None:
-        said = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
-        return next((rounds for rounds in said if rounds is not None), None)
+        reported = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
+        return next((rounds for rounds in reported if rounds is not None), None)
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
@@ -206,15 +206,15 @@ class PodClient:
         client = self._client
         site = self._site
         seen = self._seen
-        found = self._own(seen.deployments)
-        server = client.server or (manifests.server_of(found) if found else None)
+        existing = self._own(seen.deployments)
+        server = client.server or (manifests.server_of(existing) if existing else None)
         if server is not None and seen.outlet is not None:
             server = through_outlet(server, seen.outlet.address)
         if _is_terminating(seen.deployments):
             draft.look_again(GOING_SECONDS)
         elif self._lacks_outlet and wanted:
             draft.look_again(OUTLET_SECONDS)
-        elif server is not None and (found or wanted):
+        elif server is not None and (existing or wanted):
             if wanted:
                 self._ensure_volume(draft)
             policy = manifests.network_policy(client, site, self._namespace, server, seen.outlet)
@@ -222,6 +222,7 @@ class PodClient:
             if not self._lacks_outlet and (before is None or _differs(policy, before)):
                 draft.actions.append(ApplyObject(policy))
             replicas = int(wanted)
+            # What is added before `checked` is in the Deployment's digest, so a change of it restarts the client.
             deployment = manifests.deployment(client, site, self._namespace, server, replicas)
             if seen.outlet is not None:
                 deployment = manifests.without_proxy_for(deployment, seen.outlet.host)
@@ -229,23 +230,23 @@ class PodClient:
                 deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
             checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
             if (
-                found is None
-                or _needs_restart(deployment, found)
-                or client_variables.table_changed(client, site, manifests.table_digest_of(found))
-                or found["spec"].get("replicas") != replicas
-                or needs_other_image(checked, found, seen.pods)
+                existing is None
+                or _needs_restart(deployment, existing)
+                or client_variables.table_changed(client, site, manifests.table_digest_of(existing))
+                or existing["spec"].get("replicas") != replicas
+                or needs_other_image(checked, existing, seen.pods)
             ):
                 draft.actions.append(ApplyObject(manifests.with_table(checked, client, site)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
         seen = self._seen
-        for kind, found in (
+        for kind, objects in (
             ("Deployment", seen.deployments),
             ("Secret", seen.secrets),
             ("NetworkPolicy", () if seen.pods else seen.network_policies),
         ):
-            draft.actions += [_delete(kind, obj) for obj in found if "deletionTimestamp" not in obj["metadata"]]
+            draft.actions += [_delete(kind, obj) for obj in objects if "deletionTimestamp" not in obj["metadata"]]
         self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
@@ -277,12 +278,12 @@ class PodClient:
 
     def _unbound(self) -> list[str]:
         dataset = self._client.dataset
-        named = self._seen.dataset_volume
+        data_claim = self._seen.dataset_volume
         unbound = [] if _bound(self._own(self._seen.volumes)) else ["the state volume"]
         if self._site.datasets[dataset].volume_claim is not None and self._snapshot is None:
-            if named is None:
+            if data_claim is None:
                 unbound.append(f"the volume of {dataset}, which does not exist")
-            elif not _bound(named):
+            elif not _bound(data_claim):
                 unbound.append(f"the volume of {dataset}")
         if any(one.volume_claim for one in self._site.datasets[dataset].volumes):
             unbound.append(f"possibly a further volume of {dataset}")  # named only if the scheduler waits for a volume
@@ -290,12 +291,12 @@ class PodClient:
 
     def _ensure_volume(self, draft: Draft) -> None:
         """An existing volume is not written again, because only the size in its spec may change, and only grow."""
-        found = self._own(self._seen.volumes)
-        if found is None:
+        claim = self._own(self._seen.volumes)
+        if claim is None:
             draft.actions.append(ApplyObject(manifests.state_volume(self._client, self._site, self._namespace)))
-        elif manifests.RETAINED in found["metadata"].get("labels", {}):
+        elif manifests.RETAINED in claim["metadata"].get("labels", {}):
             labels = {manifests.RETAINED: None}
-            draft.actions.append(SetLabels("PersistentVolumeClaim", found["metadata"]["name"], labels))
+            draft.actions.append(SetLabels("PersistentVolumeClaim", claim["metadata"]["name"], labels))
 
     def _retain_or_delete(self, volume: Object, draft: Draft) -> None:
         """Leaves a volume alone that was retained before, whatever the site file says now. A claim that never got a
@@ -308,8 +309,8 @@ class PodClient:
         else:
             draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {manifests.RETAINED: "true"}))
 
-    def _own(self, found: Iterable[Object]) -> Object | None:
-        mine = (obj for obj in found if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
+    def _own(self, objects: Iterable[Object]) -> Object | None:
+        mine = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
         return next(mine, None)
 
     def _is_own(self, obj: Object) -> bool:
@@ -329,15 +330,15 @@ def _bound(volume: Object | None) -> bool:
     return bool(((volume or {}).get("status") or {}).get("phase") == "Bound")
 
 
-def _differs(wanted: Object, found: Object) -> bool:
-    annotations = (found.get("metadata") or {}).get("annotations") or {}
+def _differs(wanted: Object, existing: Object) -> bool:
+    annotations = (existing.get("metadata") or {}).get("annotations") or {}
     return bool(annotations.get(DIGEST) != wanted["metadata"]["annotations"][DIGEST])
 
 
-def _needs_restart(wanted: Object, found: Object) -> bool:
+def _needs_restart(wanted: Object, existing: Object) -> bool:
     """Whether the client has to be restarted. A client that an earlier version has started goes on after an upgrade."""
-    return _differs(wanted, found) and _differs(manifests.earlier_deployment(wanted), found)
+    return _differs(wanted, existing) and _differs(manifests.earlier_deployment(wanted), existing)
 
 
-def _is_terminating(found: Iterable[Object]) -> bool:
-    return any("deletionTimestamp" in obj["metadata"] for obj in found)
+def _is_terminating(objects: Iterable[Object]) -> bool:
+    return any("deletionTimestamp" in obj["metadata"] for obj in objects)

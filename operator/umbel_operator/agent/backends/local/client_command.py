@@ -79,18 +79,18 @@ def python(program: str, module: str = "umbel") -> list[str]:
 
 
 def environment(
-    client: FederatedClient, site: SiteFile, given: Mapping[str, str], own: Mapping[str, str]
+    client: FederatedClient, site: SiteFile, site_variables: Mapping[str, str], agent_environment: Mapping[str, str]
 ) -> dict[str, str]:
-    """``own``: the agent's environment. ``given``: the site file's variables, to which the dataset's are added."""
-    kept = {name: own[name] for name in KEPT if name in own}
-    return {"PATH": PATH, **kept, **image_environment(client, site, given)}
+    """Returns a plain process's variables. The dataset's override the site's, and those the agent's."""
+    inherited = {name: agent_environment[name] for name in KEPT if name in agent_environment}
+    return {"PATH": PATH, **inherited, **image_environment(client, site, site_variables)}
 
 
-def image_environment(client: FederatedClient, site: SiteFile, given: Mapping[str, str]) -> dict[str, str]:
+def image_environment(client: FederatedClient, site: SiteFile, site_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the `environment` without the variables that describe the machine, of which an image has its own."""
     threads = str(whole_cpus(effective(client, site.pods)["limits"]))
-    given = {**given, **site.datasets[client.dataset].env, **client_variables.of_job(client, site)}
-    return {**dict.fromkeys(THREADS, threads), "PYTHONUNBUFFERED": "1", **given}
+    site_variables = {**site_variables, **site.datasets[client.dataset].env, **client_variables.of_job(client, site)}
+    return {**dict.fromkeys(THREADS, threads), "PYTHONUNBUFFERED": "1", **site_variables}
 
 
 def digest(*parts: object) -> str:

@@ -133,18 +133,18 @@ class StateDirectory:
     def all(self) -> list[ClientFolder]:
         """Returns the content of all folders. Folders that are incomplete are left out. One that cannot be read has a
         fault and hides no other. Raises OSError if the folders cannot be listed."""
-        found = [self._look(path) for path in sorted(self._clients.iterdir())]
-        there = [kept for kept in found if kept is not None]
-        self._seen = {kept.folder: kept for kept in there}
-        return there
+        contents = [self._look(path) for path in sorted(self._clients.iterdir())]
+        complete = [content for content in contents if content is not None]
+        self._seen = {content.folder: content for content in complete}
+        return complete
 
     def of(self, client: str) -> tuple[ClientFolder, ...]:
         """Returns the content of this client's folders. Raises OSError, also if one of them cannot be read."""
-        found = tuple(kept for kept in self.all() if kept.owner.client == client)
-        for kept in found:
-            if kept.fault is not None:
-                raise kept.fault
-        return found
+        contents = tuple(content for content in self.all() if content.owner.client == client)
+        for content in contents:
+            if content.fault is not None:
+                raise content.fault
+        return contents
 
     def running_trials(self) -> list[str]:
         """Returns their names. Raises OSError."""
@@ -269,9 +269,9 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     report = next((text for text in reports if text is not None), None)
     begun = _read_number(folder / BEGUN)
     no_gpu = os.path.lexists(folder / STATE / GPU_MISSING)
-    found = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
+    content = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
     return replace(
-        found,
+        content,
         privacy=_read_text(tls / PRIVACY) or "",
         state_id=(_read_report(folder / STATE_ID) or "")[:16],
         sent_so_far=_read_report(folder / STATE / SO_FAR) or "",

@@ -66,7 +66,7 @@ class FolderClient(ABC):
 
     @property
     def _own(self) -> ClientFolder | None:
-        return next((kept for kept in self._folders if self._is_own(kept)), None)
+        return next((content for content in self._folders if self._is_own(content)), None)
 
     @property
     def key(self) -> identity.PrivateKey | None:
@@ -102,9 +102,9 @@ class FolderClient(ABC):
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
-        stopped = (kept for kept in self._folders if kept.report is None and not self._alive(kept))
-        found = {kept.owner.job_uid: rounds_so_far(kept.sent_so_far) for kept in stopped}
-        return {uid: rounds for uid, rounds in found.items() if rounds is not None}
+        stopped = (content for content in self._folders if content.report is None and not self._alive(content))
+        rounds_by_job = {content.owner.job_uid: rounds_so_far(content.sent_so_far) for content in stopped}
+        return {uid: rounds for uid, rounds in rounds_by_job.items() if rounds is not None}
 
     @property
     def code_failed(self) -> bool:
@@ -113,7 +113,9 @@ class FolderClient(ABC):
 
     @property
     def has_remains(self) -> bool:
-        return any(kept.secrets or kept.start or kept.snapshot or self._alive(kept) for kept in self._folders)
+        return any(
+            content.secrets or content.start or content.snapshot or self._alive(content) for content in self._folders
+        )
 
     @property
     def snapshot_state(self) -> SnapshotState | None:
@@ -134,19 +136,19 @@ class FolderClient(ABC):
     def diagnose(self, clocks: Clocks) -> Diagnosis: ...
 
     @abstractmethod
-    def _alive(self, kept: ClientFolder) -> bool:
+    def _alive(self, content: ClientFolder) -> bool:
         """Whether anything of the client runs, or may still start."""
 
     @abstractmethod
-    def _end(self, kept: ClientFolder, draft: Draft) -> bool:
+    def _end(self, content: ClientFolder, draft: Draft) -> bool:
         """Adds actions that end what runs of the client. Returns whether nothing runs any more."""
 
     def remove_earlier_jobs(self, draft: Draft) -> None:
-        for kept in self._folders:
-            if not self._is_own(kept):
-                self._remove_earlier(kept, draft)
-            elif kept.snapshot is not None and self._database is None:  # the site file has changed
-                draft.actions.append(RemoveSnapshot(kept.folder))
+        for content in self._folders:
+            if not self._is_own(content):
+                self._remove_earlier(content, draft)
+            elif content.snapshot is not None and self._database is None:  # the site file has changed
+                draft.actions.append(RemoveSnapshot(content.folder))
 
     def take_snapshot(self, now: float, draft: Draft) -> None:
         own = self._own
@@ -159,9 +161,9 @@ class FolderClient(ABC):
             draft.look_again(LOOK_SECONDS)
 
     def remove_snapshots(self, draft: Draft) -> None:
-        for kept in self._folders:
-            if kept.snapshot is not None and not self._alive(kept):
-                draft.actions.append(RemoveSnapshot(kept.folder))
+        for content in self._folders:
+            if content.snapshot is not None and not self._alive(content):
+                draft.actions.append(RemoveSnapshot(content.folder))
 
     def make_key(self, draft: Draft) -> None:
         assert self._home is not None
@@ -181,14 +183,14 @@ class FolderClient(ABC):
             draft.actions.append(InstallCertificate(own.folder, client.certificate, client.authorities))
 
     def stop(self, draft: Draft) -> None:
-        for kept in self._folders:
-            if self._end(kept, draft) and kept.secrets:
-                draft.actions.append(RemoveSecrets(kept.folder))
+        for content in self._folders:
+            if self._end(content, draft) and content.secrets:
+                draft.actions.append(RemoveSecrets(content.folder))
         self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
-        for kept in self._folders:
-            self._retain_or_remove(kept, draft)
+        for content in self._folders:
+            self._retain_or_remove(content, draft)
 
     def _gave_up(self) -> Diagnosis | None:
         """Returns the reason that the client has left when it ended with exit code 2."""
@@ -199,19 +201,21 @@ class FolderClient(ABC):
         if own.begun is None and begin not in draft.actions:
             draft.actions.append(begin)
 
-    def _remove_earlier(self, kept: ClientFolder, draft: Draft) -> None:
-        if self._end(kept, draft):
-            if kept.secrets:
-                draft.actions.append(RemoveSecrets(kept.folder))
-            if kept.snapshot is not None:
-                draft.actions.append(RemoveSnapshot(kept.folder))
-            self._retain_or_remove(kept, draft)
+    def _remove_earlier(self, content: ClientFolder, draft: Draft) -> None:
+        if self._end(content, draft):
+            if content.secrets:
+                draft.actions.append(RemoveSecrets(content.folder))
+            if content.snapshot is not None:
+                draft.actions.append(RemoveSnapshot(content.folder))
+            self._retain_or_remove(content, draft)
 
-    def _retain_or_remove(self, kept: ClientFolder, draft: Draft) -> None:
+    def _retain_or_remove(self, content: ClientFolder, draft: Draft) -> None:
         """Leaves a folder alone that was retained before, whatever the site file says now."""
-        if self._alive(kept) or kept.owner.retained:
+        if self._alive(content) or content.owner.retained:
             return
-        draft.actions.append(Retain(kept.folder, kept.owner) if self._site.retain_state else Remove(kept.folder))
+        draft.actions.append(
+            Retain(content.folder, content.owner) if self._site.retain_state else Remove(content.folder)
+        )
 
-    def _is_own(self, kept: ClientFolder) -> bool:
-        return kept.owner.job_uid == self._client.job.uid
+    def _is_own(self, content: ClientFolder) -> bool:
+        return content.owner.job_uid == self._client.job.uid

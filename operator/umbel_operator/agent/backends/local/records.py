@@ -44,11 +44,11 @@ class Owner:
 
     @staticmethod
     def parse(text: str) -> Owner | None:
-        found = _mapping(text)
-        client, job, namespace, uid = (found.get(name) for name in ("client", "job", "job_namespace", "job_uid"))
+        fields = _mapping(text)
+        client, job, namespace, uid = (fields.get(name) for name in ("client", "job", "job_namespace", "job_uid"))
         if not all(isinstance(name, str) for name in (client, job, namespace, uid)):
             return None
-        return Owner(str(client), str(job), str(namespace), str(uid), found.get("retained") is True)
+        return Owner(str(client), str(job), str(namespace), str(uid), fields.get("retained") is True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,20 +78,20 @@ class ClientStart:
 
     def text(self) -> str:
         """Leaves out ``cancelled`` if it is not set, because an agent of an earlier version does not know it."""
-        found = dataclasses.asdict(self)
+        fields = dataclasses.asdict(self)
         if self.cancelled is None:
-            del found["cancelled"]
-        return json.dumps(found, indent=1)
+            del fields["cancelled"]
+        return json.dumps(fields, indent=1)
 
     @staticmethod
     def parse(text: str) -> ClientStart | None:
         """Ignores fields that a later version has added. A client whose record cannot be read would be started
         twice."""
-        found = _mapping(text)
+        fields = _mapping(text)
         known = {field.name for field in dataclasses.fields(ClientStart)}
         try:
             return ClientStart(
-                **{**{k: v for k, v in found.items() if k in known}, "server": ServerAddress(**found["server"])}
+                **{**{k: v for k, v in fields.items() if k in known}, "server": ServerAddress(**fields["server"])}
             )
         except (KeyError, TypeError):
             return None
@@ -99,7 +99,7 @@ class ClientStart:
 
 def _mapping(text: str) -> dict[str, Any]:
     try:
-        found = json.loads(text)
+        fields = json.loads(text)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return fields if isinstance(fields, dict) else {}
