@@ -93,7 +93,7 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
 
 
 def needs_other_image(wanted: Object, existing: Object, pods: Iterable[Object]) -> bool:
-    """Whether a pod of the Deployment ``existing`` cannot pull the check's image, and ``wanted`` pulls it another way."""
+    """Whether a pod of ``existing`` cannot pull the check's image, and ``wanted`` pulls it another way."""
     checks = (container for pod in pods for container in pod.get("status", {}).get("initContainerStatuses", ()))
     reasons = (
         check.get("state", {}).get("waiting", {}).get("reason") for check in checks if check["name"] == CONTAINER
