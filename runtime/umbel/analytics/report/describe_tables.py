@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from umbel.analytics.report.digits import last_place, max_distance, trim_zeros, write_number
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell, percent_cell
-from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number
+from umbel.analytics.report.wording import ABSENT, COUNT_SLACK, HIDDEN, Json, ReportTable, Wording, count, number
 
 QUARTILES = (25, 50, 75)
 TESTS = {"ChiSquared": "Pearson's chi-squared test", "WelchT": "Welch's t test", "WelchAnova": "Welch's ANOVA"}
@@ -152,7 +153,7 @@ def _lines(wording: Wording, column: Json, sizes: list[int | None]) -> Iterator[
             if str(cells[0]) != f"{HIDDEN}, {HIDDEN}":  # a small study has no percentiles 5 and 95
                 yield [f" {name}", *cells]
     if column["all"]["missing"] != 0:
-        yield [" missing", *(wording.count_of(summary["missing"], total) for summary, total in totals)]
+        yield [" missing", *(_count_cell(wording, summary, summary["missing"], total) for summary, total in totals)]
 
 
 def _level(wording: Wording, summary: Json, index: int, total: int | None) -> Cell:
@@ -160,11 +161,28 @@ def _level(wording: Wording, summary: Json, index: int, total: int | None) -> Ce
         cells = [cell for cell in (*summary["counts"], summary["missing"]) if cell != 0]
         if wording.is_rounded and summary["counts"][index] and len(cells) == 1:  # the other cells' 0 is exact
             return f"{cells[0]:,} (100%)"
-        return wording.count_of(summary["counts"][index], total)
+        return _count_cell(wording, summary, summary["counts"][index], total)
     if summary["shares"][index] is None:
         return HIDDEN
     step = summary["shareSteps"][index] if "shareSteps" in summary else 0.01  # Umbel 0.4 did not store it
     return percent_cell(summary["shares"][index], step / 2)
+
+
+def _count_cell(wording: Wording, summary: Json, value: int | None, total: int | None) -> Cell:
+    """Writes a count and its percentage. Rounded counts of levels are divided by their sum, so that they give 100%."""
+    counts = [cell for cell in (*summary.get("counts", [None]), summary["missing"]) if cell != 0]
+    if not (wording.is_rounded and value and total) or None in counts or "shares" in summary:
+        return wording.count_of(value, total)
+    # The exact total is near the rounded one, and near the sum, in which each count can be off.
+    others = sum(counts) - value
+    others_slack = COUNT_SLACK * (len(counts) - 1)
+    fewest = value - COUNT_SLACK
+    most = value + COUNT_SLACK
+    low = fewest / min(total + COUNT_SLACK, fewest + others + others_slack)
+    high = most / max(total - COUNT_SLACK, most + others - others_slack)
+    share = value / sum(counts)
+    percent = percent_cell(share, max(share - low, high - share))
+    return replace(percent, text=f"{value:,} ({percent})")
 
 
 def _statistics(label: str, summaries: Sequence[Json]) -> list[dict[str, Cell]]:

@@ -205,5 +205,5 @@ def _survival_at_times(wording: Wording, step: Json) -> Iterator[ReportTable]:
 
 
 def _may_hide_late_events(entry: Json) -> bool:
-    """Whether the worst case of the rounding is larger than the whole interval."""
+    """Whether the worst case of the rounding is larger than the whole interval. Before 0.7.0, a curve went on then."""
     return entry["low"] is not None and entry.get("maxError", 0) > entry["high"] - entry["low"]

@@ -138,8 +138,7 @@ class _Curve:
         at_risk = np.maximum(uncensored - events + drops, drops)
         self._survival, greenwood = product_limit(drops, at_risk)
         self._variance = _rounding_variance(drops, at_risk, greenwood)
-        outweighed = np.flatnonzero(self._variance > greenwood)
-        self._first_outweighed = outweighed[0] if len(outweighed) else math.inf
+        is_outweighed = self._variance > greenwood
         if self._robust is None:
             self._variance += greenwood
         else:
@@ -153,6 +152,11 @@ class _Curve:
         # moves the curve by d, and one in all earlier totals by up to d - d[0]. One row at risk adds about
         # (1 - survival) · d[0].
         self._max_error = COUNT_STEP / 2 * (2 * drop_per_event - self._survival * drop_per_event[0])
+        if self._has_band:
+            # The band knows nothing of events that rounding hides, so a long flat tail would look too certain.
+            low, high = band(self._survival, self._variance)
+            is_outweighed |= (low < high) & (self._max_error > high - low)
+        self._first_outweighed = int(is_outweighed.argmax()) if is_outweighed.any() else math.inf
 
     def publish(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
         rows = rounded_counts(self._size, self._min_count)
