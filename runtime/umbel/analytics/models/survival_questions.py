@@ -16,6 +16,7 @@ from umbel.analytics.rows import Batch, Floats, check_array, select_batches, ste
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.manifest.thresholds import is_rounded, silo_minimum
+from umbel.sdk.concordance import count_pairs
 from umbel.sdk.questions import QuestionContext, Refusal, question
 from umbel.tables.persons import PERSON
 from umbel.tables.table import table_of
@@ -197,3 +198,18 @@ class SurvivalQuestions:
         return efron.derivatives(
             times, events, weights, matrix, coefficients, robust=robust, persons=clusters, trend=trend
         )
+
+    @question
+    def cox_concordance(self, ctx: QuestionContext, *, step: int, coefficients: Floats) -> dict[str, Any]:
+        """Harrell's concordant and comparable pairs among this silo's rows, under the fitted model."""
+        analysis, settings = step_of(ctx, step, Survival)
+        if not is_rounded(ctx):
+            raise Refusal("NotApproved", "only rounded results have a concordance index")
+        coefficients = check_array(coefficients, (len(design_of(analysis, settings).parameters),))
+        concordant, comparable = 0.0, 0.0
+        if survey_cox(ctx, step)["events"]:
+            rows = cox_rows(ctx, step)
+            # A matrix product can give equal rows different last bits, and they would no longer be ties.
+            risks = (coefficients[:, None] * rows.matrix).sum(axis=0)
+            concordant, comparable = count_pairs(rows.times, rows.events, risks, rows.weights)
+        return {"silos": comparable > 0, "concordant": concordant, "comparable": comparable}

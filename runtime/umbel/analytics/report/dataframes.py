@@ -23,7 +23,7 @@ BASIS = (
     "leftOutAtMost",
 )
 OF_CURVE = ("rows", "events", "median", "medianAtLeast", "medianLow", "medianHigh")
-FIT = ("logLikelihood", "aic", "rSquared", "auc", "aucMaxError")
+FIT = ("logLikelihood", "aic", "rSquared", "auc", "aucMaxError", "concordance", "concordanceMaxError")
 MATRICES = (".correlations", ".covariance")
 ALL = "(all)"
 MISSING = "(missing)"

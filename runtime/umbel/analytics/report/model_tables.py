@@ -14,7 +14,7 @@ MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "P
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
 MAX_FEATURES = 20
 HYPOTHESES = {"AllZero": "all coefficients are 0", "Linear": "the spline is linear"}
-MEASURES = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
+MEASURES = {"rSquared": "R²", "auc": "AUC", "concordance": "C-index", "aic": "AIC"}
 SIGNIFICANT = 0.05
 
 
@@ -23,6 +23,8 @@ def _fit_notes(wording: Wording, model: Json) -> Iterator[str]:
     shown = [f"{MEASURES[key]} {cell}" for key, cell in _measures(wording, model).items()]
     if shown:
         yield f"{', '.join(shown)}."
+    if "concordance" in model:
+        yield "The C-index is Harrell's concordance within each silo: pairs across silos are not counted."
     if model.get("aucMaxError", 0) > 0.01 and not wording.is_rounded:
         yield f"The AUC is computed from groups of rows, and can be off by up to {model['aucMaxError']}."
     names = MEASURES | {"covariance": "the covariance matrix"}

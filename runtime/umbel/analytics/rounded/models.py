@@ -33,7 +33,7 @@ from umbel.analytics.rounded.numbers import (
 from umbel.analytics.rounded.questions import ANY, NOT_ONE, NOT_ZERO
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
-from umbel.sdk.questions import ProgramContext, Silos
+from umbel.sdk.questions import ProgramContext, Silos, SilosRefused
 
 HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "step"))
 
@@ -73,10 +73,24 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     exact = fit_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
     terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
+    fit |= _ask_concordance(silos, index, design, exact.result, ctx.min_cohort)
     result |= terms.round_model(exact.result)
     with_event = terms.overall  # only these persons inform a Cox model
     result |= _rounded_fit(fit, persons=with_event, rarer=with_event, has_likelihood=not clustered)
     return result | {"events": rounded_counts(headcounts["outcomes"][:, NOT_ZERO], min_count), "clustered": clustered}
+
+
+def _ask_concordance(
+    silos: Silos, index: int, design: Design, model: Mapping[str, Any], min_cohort: int
+) -> dict[str, float]:
+    """Returns Harrell's C of a fitted Cox model, or nothing if a silo refuses, or too few have a comparable pair."""
+    estimates = {row["term"]: row["estimate"] for row in model["coefficients"]}
+    coefficients = np.array([estimates.get(name, 0.0) for name in design.names])
+    try:
+        pairs = silos.sum("cox_concordance", step=index, coefficients=coefficients)
+    except SilosRefused:  # silos of Umbel 0.6 do not know the question
+        return {}
+    return {"concordance": float(pairs["concordant"] / pairs["comparable"])} if pairs["silos"] >= min_cohort else {}
 
 
 def _ask_survey(silos: Silos, index: int, question: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
@@ -97,6 +111,9 @@ def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likeli
             "auc": min(1, round_to_step(fit["auc"], step)),
             "aucMaxError": round_to_step(fit["aucMaxError"] + step / 2, 0.001),
         }
+    if "concordance" in fit:
+        step = step_above(max(0.01, 1 / rarer))
+        rounded |= {"concordance": min(1, round_to_step(fit["concordance"], step)), "concordanceMaxError": step / 2}
     if "aic" in fit and has_likelihood:
         likelihood = round_to_step(fit["logLikelihood"], COUNT_STEP)
         parameters = round(fit["aic"] / 2 + fit["logLikelihood"])
