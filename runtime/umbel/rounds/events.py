@@ -7,6 +7,7 @@ not part of an event: it is the second argument of ``Engine.handle``.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import field
 
 from umbel.common.values import value
 
@@ -187,14 +188,14 @@ class CommitFailed:
 @value
 class Evaluated:
     """The answer to `CloseEvaluation`. ``metrics``: the released values by name; withheld ones are left out.
-    ``infinite``: names of metrics that were infinite in every silo. ``loss_noise``: the standard deviation of the
-    noise that differential privacy has added to the loss.
+    ``infinite``: names of metrics that were infinite in every silo. ``noise``: the standard deviation of the
+    noise that differential privacy has added to each metric.
     """
 
     round: int
     metrics: Mapping[str, float]
     infinite: frozenset[str] = frozenset()
-    loss_noise: float = 0.0
+    noise: Mapping[str, float] = field(default_factory=dict)
 
 
 @value

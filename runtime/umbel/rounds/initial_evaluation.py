@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from umbel.job import FederatedJob
+from umbel.job import FederatedJob, Metric
 from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds.events import Evaluated
 from umbel.rounds.stopping import NOISE_WIDTHS, RISE_FACTOR
@@ -41,7 +41,7 @@ class InitialEvaluation:
     @classmethod
     def of(cls, job: FederatedJob, event: Evaluated) -> InitialEvaluation:
         names = [LOSS]
-        if job.spec.model.keep and not job.spec.privacy.differential_privacy:  # only the loss's noise is known here
+        if job.spec.model.keep:
             names.append(job.spec.model.keep.metric)
         for name in names:
             if name in event.metrics:
@@ -52,12 +52,26 @@ class InitialEvaluation:
         """Takes in a later evaluation. ``silos``: the digest of those behind its value."""
         if self.metric not in event.metrics and self.metric not in event.infinite:
             return
-        direction = next((metric.direction for metric in job.spec.metrics if metric.name == self.metric), 0)
-        worse_by = direction * (self.value - event.metrics.get(self.metric, math.inf))
-        # Other silos or devices have other data, which alone can explain a smaller difference.
-        share = FAR_WORSE if silos and silos == self.silos else RISE_FACTOR
-        is_far_worse = worse_by > max(share * abs(self.value), NOISE_WIDTHS * event.loss_noise)
-        self.worse_in_a_row = self.worse_in_a_row + 1 if is_far_worse else 0
+        metric = next((metric for metric in job.spec.metrics if metric.name == self.metric), None)
+        if metric is None:
+            return
+        worse_by = metric.direction * (self.value - event.metrics.get(self.metric, math.inf))
+        tolerance = max(FAR_WORSE * abs(self.value), NOISE_WIDTHS * event.noise.get(self.metric, 0.0))
+        if not silos or silos != self.silos:
+            tolerance = max(tolerance, self._tolerance_for_other_data(metric))
+        self.worse_in_a_row = self.worse_in_a_row + 1 if worse_by > tolerance else 0
+
+    def _tolerance_for_other_data(self, metric: Metric) -> float:
+        """Returns the difference that the data of other silos or devices alone could explain: a factor of 2.5.
+
+        A loss of 0.4 may grow to 1. A metric with a worst value may come 2.5 times nearer to that, as an accuracy does
+        that falls from 1 to 0.4.
+        """
+        low, high = metric.range
+        worst = high if metric.direction < 0 else low
+        if worst == -math.inf and self.value > 0:  # a score without a declared range
+            worst = 0
+        return RISE_FACTOR * min(abs(self.value), abs(self.value - worst) / (1 + RISE_FACTOR))
 
     def warnings(self, *, ended: bool) -> dict[str, str]:
         if self.is_missing:

@@ -57,7 +57,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
     silos, comparison = _compare_reporters(state, evaluation, watched)
     stopping.switch_silo_set(silos.digest)
     if LOSS in event.metrics or LOSS in event.infinite:
-        stopping.note_loss(event.round, event.metrics.get(LOSS, math.inf), event.loss_noise)
+        stopping.note_loss(event.round, event.metrics.get(LOSS, math.inf), event.noise.get(LOSS, 0.0))
     stopping.observe(state.job, event.metrics, event.infinite)
     if stopping.diverged:
         return do.Finish("Failed", reasons.DIVERGED, stopping.divergence)
