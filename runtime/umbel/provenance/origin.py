@@ -40,6 +40,7 @@ class Origin:
     manifest: dict[str, Any]
     personal_models: bool = False  # the algorithm gives each silo a model of its own
     simulation: dict[str, str] = field(default_factory=dict)
+    examples_changed: bool = False  # in some silo, between two rounds
     outcome: str = ""
     script_resumed: bool = False
     silos: list[dict[str, str]] = field(default_factory=list)

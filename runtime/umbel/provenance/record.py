@@ -121,6 +121,8 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
         yield "in buffered mode, the order of the updates counts"
     if len(committed) < round:
         yield f"the history lacks {round - len(committed):,} of the {round:,} rounds"
+    if origin.examples_changed:
+        yield "a silo's number of examples has changed during the job"
     if origin.script_resumed:
         yield "a script has resumed from a checkpoint"
     elif "script" in spec["app"] and origin.outcome != "Complete":

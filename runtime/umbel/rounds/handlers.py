@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import judging, reasons, scripts, transitions
@@ -264,6 +265,11 @@ def _on_committed(state: State, event: ev.Committed) -> None:
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
     state.saved.unchanged += not event.changed
     state.saved.closed_unchanged = state.saved.is_closed and not event.changed
+    # A pool's devices have no lasting names, and only a simulation has more members than a job can list.
+    if state.job.spec.pool is None and state.membership.member_count() <= MAX_SILOS:
+        examples = {silo: member.examples for silo, member in attempt.cohort.items()}
+        examples |= state.membership.select_test_silos()
+        state.saved.examples = state.example_counts.observe(examples, state.saved.examples)
     state.takes_closing = None
     state.evaluate_at_once = True
     state.required_cohort = frozenset()

@@ -13,6 +13,7 @@ from typing import Any
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
+from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
@@ -74,6 +75,7 @@ class SavedState:
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     initial: InitialEvaluation | None = None
+    examples: SavedExamples = field(default_factory=SavedExamples)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
     edits: dict[str, tuple[float, float]] = field(default_factory=dict)  # name: (in the manifest, edited)
     outcome: str = ""
@@ -144,6 +146,7 @@ class SavedState:
             "attendance": asdict(self.attendance),
             "round_seconds": list(self.pace.durations),
             "returns": self.returns.to_json(),
+            **({"data_sizes": list(self.examples)} if self.examples.size else {}),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
             "edits": {name: list(pair) for name, pair in self.edits.items()},
@@ -171,6 +174,7 @@ class SavedState:
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             initial=InitialEvaluation(**data["initial"]) if "initial" in data else None,
+            examples=SavedExamples(*data.get("data_sizes", ())),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},
             edits={name: (pair[0], pair[1]) for name, pair in data["edits"].items()},
         )

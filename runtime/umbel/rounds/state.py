@@ -11,6 +11,7 @@ from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.events import PreflightChanged, StartingChanged
+from umbel.rounds.example_counts import ExampleCounts
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
@@ -75,6 +76,7 @@ class State:
         self.preflight = PreflightChanged(frozenset(), {})
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
+        self.example_counts = ExampleCounts()
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited

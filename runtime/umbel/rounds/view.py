@@ -99,6 +99,7 @@ def _collect_warnings(state: State) -> dict[str, str]:
     warnings |= attendance_warnings(saved.attendance, settings.timeout, settings.evaluation_timeout, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)
+    warnings |= saved.examples.warnings()
     if _lacks_unspent_devices(state):
         warnings[POOL_TOO_SMALL] = (
             f"{MAX_PARTICIPATIONS}: a round needs {settings.quorum} devices, and too few have participations left; "

@@ -217,6 +217,7 @@ class EngineDriver:
                 self.submit(copy)
         if isinstance(action, do.Abandon | do.Release):
             self._saver.round_ended()
+            self._records.note_warnings(self.view())
 
     def _form(self, action: do.SendTask) -> tuple[int, str]:
         """Returns the version of a task's model, and its codec."""

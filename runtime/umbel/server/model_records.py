@@ -15,6 +15,7 @@ from umbel.provenance.origin import Origin, write_origin
 from umbel.provenance.record import build_record, narrow_record, read_history
 from umbel.provenance.record_file import Record, encode_record, name_record
 from umbel.rounds.events import UNSET
+from umbel.rounds.example_counts import EXAMPLES_CHANGED
 from umbel.rounds.view import View
 from umbel.server.storage import model_uri
 from umbel.server.telemetry.logs import Log
@@ -46,6 +47,12 @@ class ModelRecords:
             write_origin(self._state, self._origin)
         except OSError as error:
             self._log("record_failed", reason=error.strerror or "input/output error")
+
+    def note_warnings(self, view: View) -> None:
+        """Saves at once that the data have changed, since a model can be fetched before its job has ended."""
+        if EXAMPLES_CHANGED in view.warnings and not self._origin.examples_changed:
+            self._origin = replace(self._origin, examples_changed=True)
+            self.save()
 
     def describe_to_silo(self, silo: str, ended: View, round: int) -> str:
         """Returns a silo's copy of the final model's record, as JSON. The devices of a pool get none."""
@@ -82,4 +89,5 @@ class ModelRecords:
             self._log("record_failed", reason=str(error))
 
     def _with_ending(self, ended: View) -> Origin:
+        self.note_warnings(ended)
         return self._origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))

@@ -14,6 +14,7 @@ from umbel.common.continuing import EarlierJob
 from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
+from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import UpdateCounts
@@ -77,6 +78,7 @@ def take_over(
     saved = replace(saved, inherited=saved.committed, some_ended=0, closing_asked=False, closing_round=0)
     if not job.spec.evaluation.initial:
         saved.initial = None
+    saved.examples = SavedExamples()  # a new job may have new data
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     best = state.get("board", {}).get("best")
