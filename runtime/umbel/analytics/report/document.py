@@ -43,12 +43,12 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     rules = wording.rules() + ("" if wording.is_rounded else " result.json has every number at full precision.")
     state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
     footer = "A group, a level or a filter can still cover the rows of a single silo. Check that before sharing."
-    sections = [_section(wording, number, step) for number, step in enumerate(result["steps"], 1)]
+    sections = [step_section(wording, number, step) for number, step in enumerate(result["steps"], 1)]
     sections += [*silos_section(silos), parts.section("About these numbers", rules, [])]
     return parts.page(name, STYLE + parts.header(name, *state, wording.extent()), sections, footer)
 
 
-def _section(wording: Wording, number: int, step: Json) -> str:
+def step_section(wording: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(wording.heading(number, step), "", []) + _note(wording.basis(step))
     shown = [part for part in _pooled_exhibits(wording, step) if is_in_report(part)]

@@ -1,0 +1,35 @@
+"""What the trial of an analysis tells `umbel agent try`, in one line of its output."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+PREFIX = "umbel-tried-analysis: "
+
+
+@dataclass(frozen=True, slots=True)
+class TriedAnalysis:
+    """The ``faults`` for which the silo would refuse the job's questions, or else the ``result`` of its rows alone.
+
+    ``sums``: a sentence for each kind of sums that the job would send. ``facts``: how the table was read.
+    """
+
+    faults: list[str] = field(default_factory=list)
+    result: dict[str, Any] = field(default_factory=dict)
+    sums: list[str] = field(default_factory=list)
+    facts: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def steps_without_result(self) -> list[int]:
+        return [number for number, step in enumerate(self.result["steps"], 1) if "failed" in step]
+
+    def to_line(self) -> str:
+        return PREFIX + json.dumps(asdict(self))
+
+    @classmethod
+    def parse(cls, text: bytes) -> TriedAnalysis:
+        """Reads what follows `PREFIX`, without the fields of a later release. Raises ValueError or TypeError."""
+        fields = json.loads(text)
+        return cls(**{name: fields[name] for name in cls.__dataclass_fields__ if name in fields})
