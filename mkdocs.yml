@@ -118,6 +118,7 @@ nav:
       - silo/data-protection.md
       - silo/series.md
       - silo/audit.md
+      - silo/data-digest.md
       - silo/hpc.md
       - silo/proxy.md
   - Privacy:

@@ -31,6 +31,7 @@ import pyarrow.parquet
 
 from umbel.analytics.driver import Questions, program
 from umbel.core.questions.in_process import run_in_process
+from umbel.metrics import concordance
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 from umbel.tables.table import Table
@@ -251,9 +252,19 @@ def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
     return aim("one silo and the hub ÷ central", (one + hub) / pooled, MOST_RATIO)
 
 
+def measure_concordance(rows: int = 100_000) -> bool:
+    """The slowest case has no ties and no censoring."""
+    times, risks = np.random.default_rng(0).random((2, rows))
+    began = time.process_time()
+    concordance(times, np.ones(rows), risks)
+    seconds = time.process_time() - began
+    print(f"concordance of {rows:,} rows: {seconds:.2f} s (aim: below 1 s)")
+    return seconds < 1
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["statistics", "persons", "reading", "workbook", "trees"])
+    parser.add_argument("--only", choices=["statistics", "persons", "reading", "workbook", "trees", "concordance"])
     parser.add_argument("--rows", type=int, default=10_000_000, help="of the larger table for describe and glm")
     parser.add_argument("--visits", type=int, default=1_000_000, help="the rows of the larger table with persons")
     parser.add_argument("--wide-rows", type=int, default=500, help="of the table with 20,000 columns")
@@ -273,6 +284,8 @@ def main() -> int:
             met &= measure_workbook(Path(folder))
         if options.only in (None, "trees"):
             met &= measure_trees(Path(folder), options.tree_rows, options.trees, options.bins)
+        if options.only in (None, "concordance"):
+            met &= measure_concordance()
     return 0 if met else 1
 
 

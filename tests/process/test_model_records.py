@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from pathlib import Path
 from typing import Any
@@ -90,6 +91,44 @@ def test_a_run_its_silos_its_output_and_its_simulation_agree(tmp_path: Path) -> 
     (run / "model.record.json").unlink()
     commands.umbel("report", run)
     assert "has no record of how it was made" in (run / "report.html").read_text()
+
+
+NEW_EXPORT = """
+class Exported(Client):
+    def num_examples(self, ctx):
+        return len(ctx.dataset.path.read_text())
+
+    def evaluate(self, parameters, ctx):
+        if ctx.silo == "west":
+            ctx.dataset.path.write_text("y" * 50)
+        return super().evaluate(parameters, ctx)
+
+app = Exported()
+"""
+
+
+def test_data_that_change_are_noted_at_the_silo_and_only_counted_at_the_hub(tmp_path: Path) -> None:
+    job = write_job(tmp_path, silos=[{"name": name, "dataset": name} for name in SILOS], rounds={"total": 4})
+    (tmp_path / "client.py").write_text(CLIENT + NEW_EXPORT)
+    for name in SILOS:
+        (tmp_path / name).write_text("x" * 150)
+    run = tmp_path / "run"
+    commands.umbel("run", job, "--out", run, *(f"--data={name}={tmp_path / name}" for name in SILOS))
+
+    old, new = (hashlib.sha256(content).hexdigest() for content in (b"x" * 150, b"y" * 50))
+    data = {name: read(run / "silos" / name / "state")["data"] for name in SILOS}
+    assert {(own["digest"], own["examples"]) for own in data.values()} == {(f"sha256:{old}", 150)}
+    assert [name for name in SILOS if data[name]["changes"]] == ["west"]
+    assert data["west"]["changes"][-1] == {
+        "digest": f"sha256:{new}",
+        "covers": "content",
+        "examples": 50,
+        "afterRound": 4,
+    }
+    assert read(run)["notRepeatableBecause"] == ["a silo's number of examples has changed during the job"]
+    assert "has changed in at least 1 of the silos" in (run / "report.html").read_text()
+    at_hub = [path for path in run.rglob("*") if path.is_file() and not path.is_relative_to(run / "silos")]
+    assert not [path for path in at_hub if old.encode() in path.read_bytes()]
 
 
 def test_a_personal_model_matches_its_own_silos_record(tmp_path: Path) -> None:

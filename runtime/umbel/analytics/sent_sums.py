@@ -91,9 +91,6 @@ def list_sent_sums(analysis: Analysis, *, by_silo: bool) -> dict[SumKind, list[i
     sent = {}
     for kind in KINDS:
         numbers = [number for number, step in enumerate(analysis.steps, 1) if kind.is_sent_for(step.settings)]
-        # Trees are checked like exact results, under either rules.
-        if kind.results not in (None, analysis.results or "Exact"):
-            numbers = [number for number in numbers if analysis.steps[number - 1].trees]
-        if numbers and (by_silo or not kind.by_silo):
+        if numbers and kind.results in (None, analysis.precision or "Exact") and (by_silo or not kind.by_silo):
             sent[kind] = numbers
     return sent

@@ -307,32 +307,36 @@ def curve_of(folder: Path, table: pd.DataFrame, times: list[int]) -> tuple[dict,
 
 def test_a_flat_curve_keeps_its_interval(tmp_path):
     table = plateau(late_events=0)
-    result, curve = curve_of(tmp_path, table, [1000, 5950])
+    result, curve = curve_of(tmp_path, table, [1000, 5000])
     exact = KaplanMeierFitter().fit(table.days, table.died).confidence_interval_.iloc[-1].tolist()
     for point in curve["times"]:
         assert [point["survival"], point["low"], point["high"]] == pytest.approx([0.88, *exact], abs=0.001)
     assert text(result).count("88% (87% to 89%)") == 2
-    assert "endsEarlyAt" not in curve
 
 
-def test_late_events_that_rounding_hides_change_no_estimate_and_are_within_the_bound(tmp_path):
-    _, without = curve_of(tmp_path, plateau(late_events=0), [5970])
-    table = plateau(late_events=2)
-    result, curve = curve_of(tmp_path, table, [5970])
-    assert all(curve["times"][0][key] == without["times"][0][key] for key in ("survival", "low", "high"))
-    [_, row] = Paper(result, tmp_path).table("*-survival-at-fixed-times")
-    assert_within_bound(row, "survival (95% CI)", 100 * KaplanMeierFitter().fit(table.days, table.died).predict(5970))
-    assert "Rounding can hide up to four later events" in text(result)
-
-
-def test_a_curve_ends_where_rounding_would_outweigh_its_variance(tmp_path):
-    """Three events of 20 are rounded to five, which would lower the curve by a quarter."""
-    result, curve = curve_of(tmp_path, plateau(late_events=3), [5950, 5970])
+@pytest.mark.parametrize("late_events", [0, 2, 3])
+def test_a_curve_ends_where_hidden_events_could_outweigh_its_band(tmp_path, late_events):
+    """The band is 0.023 wide. Five events move the curve as far when 190 are at risk, on day 5,640."""
+    result, curve = curve_of(tmp_path, plateau(late_events), [5600, 5970])
     assert [point["survival"] for point in curve["times"]] == [0.88, None]
-    assert curve["endsEarlyAt"] == curve["points"][-1]["time"] == 5950
+    assert curve["endsEarlyAt"] == curve["points"][-1]["time"] == 5600
     for report in text(result), page("study", result):
-        assert "The curve ends at 5950. Later, rounding would outweigh the sampling error." in report
+        assert "The curve ends at 5600. Later, rounding would outweigh the sampling error." in report
     assert "Suppressed" not in text(result)
+
+
+def test_the_percentages_of_levels_add_up_and_are_within_their_bound(tmp_path):
+    """12 and 27 of 39 are rounded to 10 and 25 of 40; and 18 and 23 of 41 to 20 and 25 of 40."""
+    sizes = [12, 27, 18, 23]
+    table = pd.DataFrame({"arm": np.repeat([*"aabb"], sizes), "ill": np.repeat([0, 1, 0, 1], sizes)})
+    columns = {"arm": {"levels": ["a", "b"]}, "ill": BINARY}
+    step = {"describe": {"by": "arm", "columns": ["ill"]}}
+    result = rounded(tmp_path, table.assign(silo=table.index % 3), columns, step)
+    *_, well, ill = Paper(result, tmp_path).table("*summary*")
+    cells = [(well, "a"), (ill, "a"), (well, "b"), (ill, "b")]
+    assert [row[arm] for row, arm in cells] == ["10 (29%)", "25 (71%)", "20 (44%)", "25 (56%)"]
+    for (row, arm), share in zip(cells, [12 / 39, 27 / 39, 18 / 41, 23 / 41], strict=True):
+        assert_within_bound(row, arm, 100 * share, position=1)
 
 
 @pytest.mark.parametrize("run", [analyse, rounded])

@@ -10,6 +10,8 @@ from unit.rounds.play import Play, job, last, of, only
 from umbel.manifest.changes import changed_since, state_settings
 from umbel.privacy.terms import JobTerms, noise_of
 from umbel.rounds import actions as do
+from umbel.rounds.events import Evaluated
+from umbel.rounds.initial_evaluation import InitialEvaluation
 
 SILOS = ("s0", "s1", "s2", "s3")
 ASKED = {"initial": True}
@@ -74,6 +76,28 @@ def test_without_a_loss_the_metric_of_keep_is_compared() -> None:
     play.whole_round(accuracy=0.2)
     play.whole_round(accuracy=0.16)
     assert warnings(play) == ["WorseThanInitial"]
+
+
+@pytest.mark.parametrize(
+    ("declared", "first", "later", "noise", "warns"),
+    [
+        (ACCURACY[0], 0.88, 0.21, 0.03, True),
+        (ACCURACY[0], 0.88, 0.21, 0.2, False),
+        (ACCURACY[0], 1.0, 0.01, 0, True),
+        (ACCURACY[0], 0.88, 0.5, 0, False),
+        ({"name": "accuracy", "better": "Higher"}, 0.88, 0.21, 0, True),
+        ({"name": "error", "min": 0, "max": 1, "better": "Lower"}, 0.45, 0.95, 0, True),
+        ({"name": "error", "min": 0, "max": 1, "better": "Lower"}, 0.9, 0.98, 0, False),
+    ],
+)
+def test_a_collapse_over_other_devices_gets_a_warning_unless_noise_explains_it(
+    declared: dict[str, Any], first: float, later: float, noise: float, warns: bool
+) -> None:
+    name = declared["name"]
+    kept = job(evaluation=ASKED, metrics=[declared], model={"keep": {"metric": name}}, privacy=NOISE if noise else {})
+    initial = InitialEvaluation.of(kept, Evaluated(0, {name: first}))
+    initial.compare(kept, Evaluated(1, {name: later}, noise={name: noise}), silos="")
+    assert list(initial.warnings(ended=True)) == ["WorseThanInitial"] * warns
 
 
 def test_code_that_cannot_do_it_fails_the_job_before_round_1() -> None:

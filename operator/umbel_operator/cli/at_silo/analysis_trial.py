@@ -57,7 +57,7 @@ def present_analysis(line: bytes, job: FederatedJob, dataset: str, path: Path) -
             click.echo("\n".join(tried.faults), err=True)
             click.echo(f"failed: {dataset} does not fit the analysis. These lines can contain your data", err=True)
             return exit_codes.FAILED
-        is_masked = job.spec.privacy.secure_aggregation != "None"
+        is_masked = job.spec.privacy.secure_aggregation is not None
         page = alone.page_of_trial(f"{job.metadata.name} on {dataset} alone", tried, is_masked=is_masked)
         click.echo(f"\n{text(tried.result)}\n")
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError) as error:

@@ -25,6 +25,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
+from umbel.rounds.example_counts import EXAMPLES_CHANGED
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
 from umbel.runner import datasets, final_rows
@@ -278,7 +279,8 @@ class _Progress:
 
     def write_records(self) -> None:
         rounds = {self._run.model: self._simulator.version, self._run.best: self._best.get("round", 0)}
-        write_model_records(self._run, rounds, self._origin)
+        examples_changed = EXAMPLES_CHANGED in self._simulator.view().warnings
+        write_model_records(self._run, rounds, replace(self._origin, examples_changed=examples_changed))
 
     def run(self, history: Any) -> SimulationResult:
         began = time.monotonic()
