@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from umbel.sdk import metric_counts, pooled
+from umbel.sdk.concordance import count_pairs
 from umbel.sdk.metric_counts import CurveLabel, Label
 from umbel.sdk.pooled import Pooled
 
@@ -24,6 +25,7 @@ __all__ = [
     "Totals",
     "auc",
     "average_precision",
+    "concordance",
     "dice",
     "dice_by_case",
     "f1",
@@ -65,6 +67,9 @@ class Totals:
             if not isinstance(value, Pooled):
                 remedy = "give the result of a function of umbel.metrics unchanged, such as mean(loss, counts=len(y))"
                 raise metric_counts.input_error("Totals.add", f"{name} is a plain {type(value).__name__}; {remedy}")
+            if value.kind == pooled.CONCORDANCE and name in self._kinds:
+                remedy = "collect the times, events and risks, and call concordance once"
+                raise metric_counts.input_error("Totals.add", f"{name} would lack the pairs across batches; {remedy}")
             kind = self._kinds.get(name, value.kind)
             if kind != value.kind:
                 raise metric_counts.input_error(
@@ -295,6 +300,33 @@ def average_precision(labels: Any, scores: Any, label: CurveLabel = None) -> flo
         if label is None
         else metric_counts.one_vs_rest(name, labels, scores, label)
     )
+
+
+def concordance(times: Any, events: Any, risks: Any) -> float:
+    """Returns Harrell's concordance index: the share of pairs in which the earlier event has the higher risk.
+
+    It pools the pairs within each silo. Pairs across silos are not counted, so it can differ from the index of all rows
+    together. Equal risks count half, and two events at the same time are no pair. Give all of a silo's rows at once.
+
+    Args:
+        times: The time of each example's event or censoring.
+        events: 1 or True for an event, and 0 or False for a censored example.
+        risks: The predicted risk of each example, such as a log hazard. Negate a predicted time of survival.
+
+    Example:
+        >>> umbel.metrics.concordance([2, 5, 7, 9], [1, 0, 1, 0], [0.9, 0.1, 0.3, 0.4])  # 3 of the 4 comparable pairs
+        0.75
+    """
+    name = pooled.CONCORDANCE
+    metric_counts.require_one_column(name, times)
+    _, events = metric_counts.flat_pair(name, times, events)
+    times, risks = metric_counts.flat_pair(name, times, risks)
+    if not np.isin(events, (0, 1)).all():
+        raise metric_counts.input_error(name, "events have to be 0 or 1; the arguments are times, events and risks")
+    concordant, comparable = count_pairs(times, events, risks, np.ones(len(times)))
+    # A silo without a pair must not count toward minCohort, or the pooled value could be that of one other silo.
+    cells = (len(times), events.sum(), comparable, concordant) if comparable else ()
+    return Pooled.of_sums(name, dict(enumerate(cells)))
 
 
 def rmse(targets: Any, predictions: Any) -> float:

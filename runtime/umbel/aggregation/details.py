@@ -61,6 +61,8 @@ def _describe_curve(kind: str, sums: Sums, min_count: int) -> dict[str, Any]:
 
 def has_rare_class(kind: str, sums: Sums, min_count: int) -> bool:
     """Whether a class has too few examples, or a single class's ratio too small a denominator, for an interval."""
+    if kind == pooled.CONCORDANCE:
+        return bool(sums[1] < min_count)  # the events
     if pooled.BY_CLASS.fullmatch(kind):
         _, labels, _ = pooled.totals_by_class(sums)
         _, denominators = pooled.ratios(kind, sums)

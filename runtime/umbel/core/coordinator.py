@@ -29,7 +29,6 @@ from umbel.core.round_record import RoundRecord
 from umbel.errors import described, frames_of, place_of
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
-from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -347,7 +346,7 @@ class Coordinator:
         if new_best and not action.is_initial:
             await self._storage.keep_best(record, new_best)
         record.lap("evaluate", host.clock())
-        self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise.get(LOSS, 0.0)))
+        self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise))
 
     async def _release(self, action: do.Release, engine: Snapshot) -> None:
         record = self.recorder.record_of(action.round, self._host.clock(), self._host.date())

@@ -22,7 +22,7 @@ from umbel.aggregation.details import has_rare_class, wilson
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
 from umbel.job import FederatedJob
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk.pooled import BY_CLASS, CURVES
+from umbel.sdk.pooled import BY_CLASS, CONCORDANCE, CURVES
 
 
 class EvaluationSums:
@@ -109,9 +109,10 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
 
 
 def _find_class_metrics(sums: Reducer) -> set[str]:
-    """Returns the metrics that come from a confusion matrix, or from each class's histogram of scores."""
+    """Returns the metrics that come from a confusion matrix, from each class's histogram of scores, or from events."""
     curves = {name for name, total in sums.sums.items() if any(kind.startswith(CURVES) for kind in total.kinds)}
-    return _find_confusion_metrics(sums) | curves
+    with_events = {name for name, total in sums.sums.items() if CONCORDANCE in total.kinds}
+    return _find_confusion_metrics(sums) | curves | with_events
 
 
 def _find_confusion_metrics(sums: Reducer) -> set[str]:

@@ -9,6 +9,7 @@ A silo sends cells: numbers by an integer key. The metric's kind says what they 
     mean                                     the count, the sum of the finite values, and the counts of +inf and -inf
     rmse r2                                  the count, the sum of squared errors, the targets' mean, and the sum of
                                              their squared deviations from it
+    concordance                              the count, the events, the comparable pairs, and the concordant ones
 """
 
 from __future__ import annotations
@@ -27,7 +28,9 @@ CLASSES = 1024
 CURVES = ("auc", "average_precision")
 ERRORS = ("rmse", "r2")
 MEAN = "mean"
-FOUR_NUMBERS = (*ERRORS, MEAN)  # the kinds whose cells are real numbers with the keys 0 to 3; the first is the count
+CONCORDANCE = "concordance"
+# The kinds whose cells are real numbers with the keys 0 to 3; the first is the count.
+FOUR_NUMBERS = (*ERRORS, MEAN, CONCORDANCE)
 BY_CLASS = re.compile(r"(precision|recall|f1|dice|iou):(macro|foreground|[0-9]{1,4})")
 ONE_VS_REST = re.compile(r"(auc|average_precision):(macro|weighted):([2-9]|[1-9][0-9]|100)")
 PROBABILITY_KEYS = 2**15  # the key of a probability's cell is closer to 0 than this
@@ -91,6 +94,9 @@ def _check(kind: str, cells: Cells) -> None:
     elif kind == MEAN:
         valid = cells.keys() == {0, 1, 2, 3} and math.isfinite(cells[1]) and cells[2] + cells[3] <= cells[0]
         counts = [cells[0], cells[2] + 1, cells[3] + 1] if valid else []
+    elif kind == CONCORDANCE:
+        valid = cells.keys() == {0, 1, 2, 3} and is_possible(kind, cells)
+        counts = [cells[0], cells[1], cells[2]] if valid else []
     elif classes := classes_of(kind):
         valid = all(abs(key) < classes * PROBABILITY_KEYS for key in cells) and is_possible(kind, cells)
     else:
@@ -106,13 +112,15 @@ def is_possible(kind: str, sums: Sums) -> bool:
         return bool(sums[0] > 0 <= sums[1])
     if kind == MEAN:
         return bool(sums[0] > 0 <= min(sums[2], sums[3]) and abs(sums[1] / sums[0]) <= sys.float_info.max)
+    if kind == CONCORDANCE:
+        return bool(0 < sums[1] <= sums[0] and 0 < sums[2] <= sums[0] * sums[1] and 0 <= sums[3] <= sums[2])
     # Each class's histogram has all examples.
     return len({sum(histogram.values()) for histogram in histograms(kind, sums)}) <= 1
 
 
 def terms(kind: str, cells: Cells) -> Sums:
     """Returns what one silo adds to the sums."""
-    if kind == MEAN:
+    if kind in (MEAN, CONCORDANCE):
         return {key: Fraction(number) for key, number in cells.items()}
     if kind not in ERRORS:
         return {key: int(count) for key, count in cells.items()}
@@ -131,6 +139,8 @@ def value_of(kind: str, sums: Sums) -> float:
         return of_ranks(kind, *ranked(sums)[1:])
     if classes_of(kind):
         return one_vs_rest(kind, [ranked(histogram)[1:] for histogram in histograms(kind, sums)])
+    if kind == CONCORDANCE:
+        return float(sums[3] / sums[2])
     if kind == MEAN:
         return float(sums[1] / sums[0]) + (math.inf if sums[2] else 0) - (math.inf if sums[3] else 0)
     if kind == "rmse":

@@ -26,7 +26,7 @@ PREFIXES = {  # that frameworks put before the names of metrics, by the client's
 }
 NO_MEANS = re.compile(
     r"(?<![a-z])(auc|auroc|auprc|f1|recall|precision|sensitivity|specificity|ppv|npv|balanced|mcc|matthews|kappa|miou"
-    r"|map|rmse|r2|pearsonr?|spearmanr?|c_index|perplexity|dice|iou|jaccard|hausdorff|hd95)(?![a-z])",
+    r"|map|rmse|r2|pearsonr?|spearmanr?|c_index|concordance|perplexity|dice|iou|jaccard|hausdorff|hd95)(?![a-z])",
     re.I,
 )
 

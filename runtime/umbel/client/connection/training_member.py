@@ -17,6 +17,7 @@ from umbel.client.eligibility.rest import Rest
 from umbel.client.privacy.protection import Protection
 from umbel.client.reporting import own_metrics
 from umbel.client.reporting.progress import RoundProgress
+from umbel.client.storage.data_history import DataHistory
 from umbel.client.storage.model_record import store_record
 from umbel.client.usercode.user_code import UserCode
 from umbel.client.work.task_runner import TaskRunner
@@ -57,6 +58,7 @@ class TrainingMember(Member):
         if code_check is not None:
             self._optional_features.append(COMPARES_CODE)
         self._code = code
+        self._data = DataHistory(code.folders[0], code.dataset_path)
         self._weight = weight
         self._pooled_round = -1  # the last one that was noted
         self._progress = RoundProgress()
@@ -94,6 +96,7 @@ class TrainingMember(Member):
             case "task":
                 self._note_pooled(message.task.committed)
                 self._progress.note_task(message.task)
+                self._data.note_task(self._code.job_uid, message.task.round, self._code.examples)
                 self._tasks.begin(message.task)
             case "wrap_up":
                 self._tasks.wrap_up(message.wrap_up)
@@ -231,9 +234,12 @@ class TrainingMember(Member):
                 listening.cancel()
                 fetching.cancel()
                 await asyncio.gather(listening, fetching, return_exceptions=True)
+        else:  # for the log, since a change of the data may be why the job has failed
+            await self._data.finish(self._code.job_uid, finished.model_version, self._code.examples)
 
     async def _store(self, link: Link, finished: pb.Finished) -> None:
         """Stores the received model and says so. The server is not kept waiting for a slow `finished` of the user's."""
+        data = await self._data.finish(self._code.job_uid, finished.model_version, self._code.examples)
         storing = asyncio.ensure_future(self._code.finish(finished))
         try:
             while True:
@@ -245,7 +251,7 @@ class TrainingMember(Member):
             if self._code.has_stored(finished):
                 transfer = self._code.transfer
                 shared = transfer.down.views(transfer.job.query.model_in(transfer.model))
-                await asyncio.to_thread(store_record, self._code.folders[0], finished.record_json, shared)
+                await asyncio.to_thread(store_record, self._code.folders[0], finished.record_json, shared, data)
             with contextlib.suppress(TransportError):  # the server may be gone
                 await link.send(stored())
             log.info("the final model is in %s", await storing)

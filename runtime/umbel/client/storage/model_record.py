@@ -6,6 +6,7 @@ import json
 import logging
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from umbel.provenance.digest import describe_tensors, digest_stored_tensors
 from umbel.provenance.record_file import NO_RECORD, write_record
@@ -14,15 +15,20 @@ from umbel.tensors.layout import Array
 log = logging.getLogger("umbel.client")
 
 
-def store_record(state: Path, record_json: str, shared: Mapping[str, Array]) -> None:
-    """``record_json``: what the server has sent. The model is stored already, so a fault here is only logged."""
+def store_record(state: Path, record_json: str, shared: Mapping[str, Array], data: Mapping[str, Any]) -> None:
+    """``record_json``: what the server has sent. ``data``: from `DataHistory.finish`.
+
+    The model is stored already, so a fault here is only logged.
+    """
     model = state / "model.safetensors"
     try:
         if not record_json:
             log.info("the final model %s, and the devices of a pool get none", NO_RECORD)
             write_record(model, None)
             return
-        record = {**json.loads(record_json), "tensors": describe_tensors(shared)}
+        record = {**json.loads(record_json), "data": dict(data), "tensors": describe_tensors(shared)}
+        if data["changes"]:
+            record["repeatable"] = False
         if record.get("personalModels"):
             record["tensors"]["personalDigest"] = digest_stored_tensors(model, shared)
         write_record(model, record)

@@ -77,6 +77,10 @@ class UserCode:
         self._imported = True
 
     @property
+    def dataset_path(self) -> str | None:
+        return self._process.setup.data
+
+    @property
     def folders(self) -> tuple[Path, Path]:
         """The silo's state, and the folder that has its working directory."""
         return self._state, Path(self._process.setup.workdir or self._state)
