@@ -90,4 +90,6 @@ class ModelRecords:
 
     def _with_ending(self, ended: View) -> Origin:
         self.note_warnings(ended)
-        return self._origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))
+        origin = replace(self._origin, lost_rounds=ended.lost_rounds)
+        origin = replace(origin, gains={str(ended.round): list(ended.gains)} if ended.gains else {})
+        return origin.with_ending(ended.phase, ended.message, self._rows_at(ended.phase, ended.reason))

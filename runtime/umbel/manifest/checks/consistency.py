@@ -12,6 +12,7 @@ from itertools import pairwise
 
 from umbel.manifest import strategies
 from umbel.manifest.checks import (
+    baselines,
     compatibility,
     initial_evaluation,
     preparation,
@@ -296,4 +297,5 @@ CHECKS = (
     scripts.refusals,
     roles.refusals,
     initial_evaluation.refusals,
+    baselines.refusals,
 )
