@@ -269,8 +269,9 @@ def test_refusals(silo: Silo, spec: Object, message: str) -> None:
     assert not silo.state.exists()
 
 
-def test_an_analysis_is_refused(silo: Silo) -> None:
-    assert "is an analysis or a program, which trains nothing" in silo.ask("try", silo.write("analysis"), fails=True)
+def test_a_program_is_refused(silo: Silo) -> None:
+    manifest = silo.write("analysis", analysis=None, app={"client": "ages:app", "program": "ages:program"})
+    assert "has a program of its own" in silo.ask("try", manifest, fails=True)
 
 
 def test_an_environment_without_trials_is_named(silo: Silo, tmp_path: Path) -> None:

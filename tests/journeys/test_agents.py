@@ -211,6 +211,21 @@ def test_a_silo_with_an_old_copy_of_the_code_is_named(hub: HubWithAgents, tmp_pa
     assert f"this silo's code is not that of the job's image: {copy}/problem.py differs;" in log
 
 
+@pytest.mark.timeout(1800)  # it waits for its image
+@pytest.mark.parametrize("place", [pytest.param("center", marks=pytest.mark.slurm), "server_room"])
+def test_a_silo_tries_an_analysis(
+    place: str, request: pytest.FixtureRequest, hub: HubWithAgents, tmp_path: Path
+) -> None:
+    silo = request.getfixturevalue(place)
+    manifest = Journey("analysis", "processes", "plain", "none").uninterrupted((*SILOS[:-1], silo))
+    image = hub.image_for(manifest["spec"]["app"]) if silo == SERVER_ROOM else IMAGE
+    datasets.write(hub.data, [silo])
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
+    hub.ask_agent(silo, "try", str(tmp_path / "job.yaml"), "--yes", f"--image={image}", f"--out={tmp_path}/alone.html")
+    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
+    assert not list((hub.folder / silo / "state/trials").iterdir())
+
+
 @pytest.mark.slurm
 def test_a_trial_on_slurm(center: str, hub: HubWithAgents, tmp_path: Path) -> None:
     manifest = Journey("script", "slurm", "plain", "none").uninterrupted((*SILOS[:-1], center))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -54,6 +55,18 @@ def hub(federation: HubWithPods) -> Iterator[HubWithPods]:
 @through("pods")
 def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.usefixtures("four_silos")
+def test_an_analysis_is_tried_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
+    manifest = Journey("analysis", "pods", "plain", "tried").uninterrupted(SILOS)
+    datasets.write(hub.data, SILOS)
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    operator = hub.node.kubectl("get", "deployments", "-n", "umbel-system", "-o", "json")
+    (image,) = set(re.findall(r"[\w.:/-]+/umbel-analysis@sha256:\w+", operator))
+    where = ("--kubeconfig", hub.node.kubeconfig, "--namespace", "east")
+    umbel("agent", "try", tmp_path / "job.yaml", f"--image={image}", f"--out={tmp_path}/alone.html", *where)
+    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
 
 
 @pytest.mark.usefixtures("four_silos")

@@ -10,7 +10,7 @@ import base64
 import json
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from umbel.common.baselines import BaselineMetrics
@@ -38,6 +38,7 @@ class TrialRequest:
     keeps: bool = False
     model_folder: str = ""
     needs_digest: bool = False  # it is to be shared
+    table: Mapping[str, Any] = field(default_factory=dict)  # the settings that an analysis would get with its terms
 
     def encode(self) -> dict[str, str]:
         """Returns the variable. Its value has none of the characters that Kubernetes or a shell would interpret."""

@@ -40,7 +40,7 @@ class ExampleCounts:
         self._changed: set[str] = set()
 
     def observe(self, examples: Mapping[str, int], saved: SavedExamples) -> SavedExamples:
-        """Takes in the silos of a committed round, and returns what is to be saved."""
+        """Takes in the silos of a round that is to be committed, and returns what is to be saved."""
         known_before = len(self._first)
         self._changed.update(silo for silo, count in examples.items() if self._first.setdefault(silo, count) != count)
         changed = max(saved.changed, len(self._changed))

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import judging, reasons, scripts, transitions
-from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, Attempt, MemberProgress, scale_of_update
+from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
 
@@ -267,17 +266,6 @@ def _on_unmasked(state: State, event: ev.Unmasked | ev.UnmaskFailed | ev.Evaluat
     state.actions.append(do.Commit(attempt.round, attempt.number, state.outcomes))
 
 
-def _observe_examples(state: State, attempt: Attempt) -> None:
-    members = state.membership
-    # A pool's devices have no lasting names, and only a simulation has more members than a job can list.
-    if state.job.spec.pool is None and members.member_count() <= MAX_SILOS:
-        test_silos = {silo: members.sessions[silo] for silo in members.test_silos & members.sessions.keys()}
-        # A simulation connects its evaluators without counting their examples.
-        examples = {silo: member.examples for silo, member in test_silos.items() if member.examples}
-        examples |= {silo: member.examples for silo, member in attempt.cohort.items()}
-        state.saved.examples = state.example_counts.observe(examples, state.saved.examples)
-
-
 def _on_committed(state: State, event: ev.Committed) -> None:
     attempt = state.get_committing_attempt(event.round, event.attempt)
     if attempt is None or state.outcomes is None:
@@ -286,7 +274,6 @@ def _on_committed(state: State, event: ev.Committed) -> None:
     state.apply_timeouts()
     state.saved.unchanged += not event.changed
     state.saved.closed_unchanged = state.saved.is_closed and not event.changed
-    _observe_examples(state, attempt)
     state.takes_closing = None
     state.evaluate_at_once = True
     state.required_cohort = frozenset()

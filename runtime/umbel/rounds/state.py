@@ -7,6 +7,7 @@ from enum import Enum
 from typing import Any
 
 from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
@@ -104,6 +105,16 @@ class State:
             saved.attendance.late_evaluations_in_a_row = 0
         saved.absences.timeout = self.settings.timeout
         saved.absences.evaluation_timeout = self.settings.evaluation_timeout
+
+    def note_examples(self, attempt: Attempt) -> None:
+        members = self.membership
+        # A pool's devices have no lasting names, and only a simulation has more members than a job can list.
+        if self.job.spec.pool is None and members.member_count() <= MAX_SILOS:
+            test_silos = {silo: members.sessions[silo] for silo in members.test_silos & members.sessions.keys()}
+            # A simulation connects its evaluators without counting their examples.
+            examples = {silo: member.examples for silo, member in test_silos.items() if member.examples}
+            examples |= {silo: member.examples for silo, member in attempt.cohort.items()}
+            self.saved.examples = self.example_counts.observe(examples, self.saved.examples)
 
     def note_attendance(self, attempt: Attempt, outcomes: do.RoundOutcomes, *, commits: bool) -> None:
         """Counts the silos that a closed attempt lacks. A silo whose script has ended is not one of them."""

@@ -321,6 +321,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:
         state.saved.some_ended += attempt.ended > 0
+        state.note_examples(attempt)
         state.saved.closing_round = attempt.round if attempt.closing else 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes

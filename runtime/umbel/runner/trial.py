@@ -139,12 +139,26 @@ def _showing(log: Path) -> Iterator[None]:
         follower.join()
 
 
+def _try_analysis(request: TrialRequest) -> str:
+    """Returns the line with the result. Raises UmbelError."""
+    try:
+        from umbel.runner.analysis_trial import try_analysis
+    except ImportError as error:
+        remedy = "use the hub's analysisImage, or install Umbel's extra `tables`"
+        raise UmbelError(f"an analysis needs {error.name}; {remedy}") from None
+    return try_analysis(request).to_line()
+
+
 def main() -> int:
     lifeline.hold()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     logging.basicConfig(format="%(message)s", level=logging.INFO)
     try:
-        evaluations = run_trial(TrialRequest.decode(os.environ.pop(trial_messages.VARIABLE)))
+        request = TrialRequest.decode(os.environ.pop(trial_messages.VARIABLE))
+        if request.manifest["spec"].get("analysis"):
+            result = _try_analysis(request)
+        else:
+            result = trial_messages.result_line(run_trial(request))
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
     except UmbelError as error:
@@ -152,7 +166,7 @@ def main() -> int:
             loader.print_cause(error)
         print(f"umbel: {error}", file=sys.stderr)
         return exit_codes.FAILED
-    say(trial_messages.result_line(evaluations))
+    say(result)
     return exit_codes.DONE
 
 

@@ -25,37 +25,37 @@ class TextParts:
     def __init__(self, folder: Path, wanted: Sequence[str], settings: TableSettings) -> None:
         if settings.last_row:
             raise TableError("TableAmbiguous", "`lastRow` cannot count the rows of several parts; remove it")
-        self._readers = dict(_open_parts(folder, wanted, settings))
-        if not self._readers:
+        self.readers = dict(_open_parts(folder, wanted, settings))
+        if not self.readers:
             raise TableError("TableUnreadable", "all parts are empty")
-        first, first_reader = next(iter(self._readers.items()))
+        first, first_reader = next(iter(self.readers.items()))
         self.header = self._header_of(first)
         self.delimiter = first_reader.delimiter
-        for part, reader in self._readers.items():
+        for part, reader in self.readers.items():
             if sorted(self._header_of(part)) != sorted(self.header):
                 raise unlike_parts(first, part, "columns")
             if reader.delimiter != self.delimiter:  # their decimal marks may differ too
                 raise unlike_parts(first, part, "delimiters")
         self._places = positions(self.header, wanted)
-        self.facts = first_reader.facts | {"parts": str(len(self._readers))}
+        self.facts = first_reader.facts | {"parts": str(len(self.readers))}
 
     def _header_of(self, part: Path) -> list[str]:
-        header = self._readers[part].header
+        header = self.readers[part].header
         return [*header, *(name for name in read_partition(part) if key(name) not in map(key, header))]
 
     def with_all_columns(self) -> Self:
         """Returns a reader of the same rows that also yields the columns that were not wanted."""
         other = copy.copy(self)
-        other._readers = {part: reader.with_all_columns() for part, reader in self._readers.items()}
+        other.readers = {part: reader.with_all_columns() for part, reader in self.readers.items()}
         other._places = positions(self.header, ())
         other.facts = {}
         return other
 
     def contains(self, pattern: str) -> bool:
-        return any(reader.contains(pattern) for reader in self._readers.values())
+        return any(reader.contains(pattern) for reader in self.readers.values())
 
     def blocks(self) -> Iterator[Block]:
-        for part, reader in self._readers.items():
+        for part, reader in self.readers.items():
             partition = read_partition(part)
             facts_before = set(reader.facts)
             with reading(part):

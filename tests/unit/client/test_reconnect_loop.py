@@ -619,7 +619,7 @@ async def test_the_final_model_is_stored_passed_to_the_client_and_confirmed(serv
         assert await ended(task, session) == "Complete"
     np.testing.assert_array_equal(load_file(tmp_path / "model.safetensors")["w"], [0, 1, 2])
     np.testing.assert_array_equal(app.final, [0, 1, 2])
-    assert [p.name for p in tmp_path.iterdir()] == ["model.safetensors"]
+    assert sorted(p.name for p in tmp_path.iterdir()) == ["data-history.json", "model.safetensors"]
 
 
 async def test_a_final_model_that_the_client_already_has_is_not_fetched(server, tmp_path):

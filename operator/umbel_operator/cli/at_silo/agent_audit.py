@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from umbel.errors import CliError
+from umbel.manifest.fields.app import STOCK_APP
 from umbel_operator import kube
 from umbel_operator.agent.audit import chain, entries, writer
 from umbel_operator.agent.audit.chain import Chain, Entry
@@ -130,6 +131,7 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
         case entries.TRIED:
             code = f"the code in {', '.join(entry['local_code'])}" if "local_code" in entry else entry["image"]
             extent = "the whole training" if entry["whole"] else "a few steps"
+            extent = "an analysis" if entry["client"] == STOCK_APP["client"] else extent
             extent += ", to be shared" if entry.get("shared") else ""
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
         case entries.GONE:

@@ -17,7 +17,7 @@ from typing import Any
 import click
 from pydantic import TypeAdapter
 
-from umbel.common import exit_codes, trial_messages
+from umbel.common import exit_codes, trial_messages, tried_analysis
 from umbel.common.trial_messages import TrialFacts, TrialRequest
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
@@ -39,6 +39,7 @@ from umbel_operator.agent.trials.models import ModelClaims, ModelFolders
 from umbel_operator.agent.trials.on_slurm import run_on_slurm
 from umbel_operator.agent.trials.trial import Trial
 from umbel_operator.agent.upkeep.containers import dataset_fault
+from umbel_operator.cli.at_silo import analysis_trial
 from umbel_operator.cli.at_silo.agent_audit import record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.at_silo.kept_trials import keep_metrics, share_trial, unshare_trials
@@ -46,6 +47,7 @@ from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_i
 
 RESULT = trial_messages.RESULT.encode()
 FACTS = trial_messages.FACTS.encode()
+ANALYSIS = tried_analysis.PREFIX.encode()
 TOO_OLD = f"No module named {trial_messages.MODULE}".encode()
 LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a carriage return
 
@@ -55,10 +57,25 @@ LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a ca
 @click.option("--train", is_flag=True, help="Do the whole training, and keep its metrics and its model.")
 @click.option("--share", is_flag=True, help="With --train: let jobs with results.compareWith use its last metrics.")
 @click.option("--unshare", is_flag=True, help="Only withdraw the shared trials of this job, and run nothing.")
+@click.option(
+    "--image", metavar="IMAGE", help="For an analysis whose manifest names no image: the hub's analysisImage."
+)
+@click.option("--out", type=click.Path(path_type=Path), help="The report of an analysis. Default: NAME-alone.html.")
 @click.option("--yes", is_flag=True, help="Do not ask before a trial that is not confined.")
 @silo_options
-def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bool, **where: Any) -> int:
+def try_command(
+    manifest: Path,
+    train: bool,
+    share: bool,
+    unshare: bool,
+    image: str | None,
+    out: Path | None,
+    yes: bool,
+    **where: Any,
+) -> int:
     """Try the job in MANIFEST on this silo's data, alone: a few steps and an evaluation, with the code's output.
+
+    Of an analysis it runs all steps, and writes a report of this silo's rows and of the sums that the job would send.
 
     It runs where the job's client would, and needs no hub and no approval. The site file has to allow the job. Umbel
     sends nothing, and spends no privacy budget. A pod or a container has no network.
@@ -71,7 +88,8 @@ def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bo
         click.echo("withdrawn; a client that is running keeps the values until it stops, as by `umbel agent deny`")
         return exit_codes.DONE
     site = state.site
-    job = as_if_selected(load(manifest), site)
+    job = analysis_trial.with_image(as_if_selected(load(manifest), site), image)
+    report = analysis_trial.choose_report_path(job, out, train=train)
     client = _allowed_client(manifest, job, site)
     _check_place(state, client)
     if share:
@@ -87,6 +105,7 @@ def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bo
         train,
         keeps=train,
         needs_digest=share,
+        table=analysis_trial.table_settings(job, site.datasets[client.dataset].table),
     )
     trial = Trial(_with_one_task(client), site, request, output.show, _tell)
     try:
@@ -97,6 +116,8 @@ def try_command(manifest: Path, train: bool, share: bool, unshare: bool, yes: bo
         raise CliError(str(error)) from None
     finally:
         output.end()
+    if report and output.analysis:
+        return analysis_trial.present_analysis(output.analysis, job, client.dataset, report)
     if code or output.metrics is None:
         return _explain_failure(code, output, trial, job)
     if train:
@@ -112,6 +133,7 @@ class TrialOutput:
     def __init__(self) -> None:
         self.metrics: dict[int, dict[str, float]] | None = None
         self.facts: TrialFacts | None = None
+        self.analysis = b""
         self.is_model_kept = False
         self.is_too_old = False
         self._unfinished = b""
@@ -121,7 +143,9 @@ class TrialOutput:
         end = max(received.rfind(b"\n"), received.rfind(b"\r")) + 1
         self._unfinished = received[end:]
         for line in LINE.findall(received[:end]):
-            text, is_result, result = line.partition(RESULT)
+            text, _, analysis = line.partition(ANALYSIS)
+            self.analysis = analysis or self.analysis
+            text, is_result, result = text.partition(RESULT)
             text, has_facts, facts = text.partition(FACTS)
             self.is_too_old |= TOO_OLD in line
             click.echo(text.decode(errors="replace"), nl=bool((is_result or has_facts) and text))
@@ -148,15 +172,16 @@ class TrialOutput:
 
 def _allowed_client(manifest: Path, job: FederatedJob, site: SiteFile) -> FederatedClient:
     """Returns what a hub would ask of this silo, under a name of its own. Raises CliError or JobError."""
-    if job.spec.analysis is not None or job.spec.app.program:
+    if (job.spec.analysis is not None or job.spec.app.program) and not analysis_trial.is_analysis(job):
         remedy = "`umbel table` shows how your table is read, and the job's author can use `umbel simulate`"
-        raise CliError(f"{manifest}: is an analysis or a program, which trains nothing; {remedy}")
+        raise CliError(f"{manifest}: has a program of its own, which one silo cannot try; {remedy}")
     if job.spec.continue_from:
         remedy = "ask the job's author for the manifest of the first job"
         raise CliError(f"{manifest}: spec.continueFrom: a trial reads no other job's state; {remedy}")
     request = request_in(manifest, job, site)
     if not request.image and not site.local_code:
-        raise CliError(f"{manifest}: spec.app.image is missing; the job's author has to run `umbel build` first")
+        remedy = analysis_trial.NO_IMAGE if job.spec.analysis else "the job's author has to run `umbel build` first"
+        raise CliError(f"{manifest}: spec.app.image is missing; {remedy}")
     client = client_of(request, site.silo)
     decision = decide(client, site if request.image else allowing_any_image(site), {})
     if decision.reason not in TO_BE_ASKED:
@@ -253,6 +278,8 @@ def _explain_failure(code: int, output: TrialOutput, trial: Trial, job: Federate
         _tell(f"failed: the trial was killed, perhaps for lack of memory; {describe_memory_limit(trial.client, site)}")
         return exit_codes.FAILED
     _tell("failed: see the output above. It can contain your data, such as patients' rows; remove them before sharing")
+    if job.spec.analysis:
+        _tell("the trial of an analysis needs an image or a runtime with Umbel 0.7 or newer")
     if job.spec.app.sample:
         _tell(f"the script also runs on the job's own {job.spec.app.sample}; an error there is the author's to correct")
     return exit_codes.FAILED

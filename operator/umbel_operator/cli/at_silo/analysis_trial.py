@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -12,9 +13,9 @@ from umbel.common.tried_analysis import TriedAnalysis
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.fields.app import STOCK_APP
+from umbel.tables.settings import TableSettings
 
 NO_IMAGE = "give --image with the hub's analysisImage, which its operator knows, and `umbel agent pending` shows"
-NO_RESULT = "the analysis has given no result; see the output above. Its trial needs the image or runtime of Umbel 0.7"
 
 
 def is_analysis(job: FederatedJob) -> bool:
@@ -31,6 +32,11 @@ def with_image(job: FederatedJob, image: str | None) -> FederatedJob:
         raise CliError("--image: is only for an analysis whose manifest names no image; leave it out")
     app = job.spec.app.model_copy(update={"image": image})
     return job.model_copy(update={"spec": job.spec.model_copy(update={"app": app})})
+
+
+def table_settings(job: FederatedJob, table: TableSettings | None) -> dict[str, Any]:
+    """Returns what the client of an analysis would get with its terms; nothing for another job."""
+    return table.for_client(job.spec.analysis_json()) if table and is_analysis(job) else {}
 
 
 def choose_report_path(job: FederatedJob, out: Path | None, *, train: bool) -> Path | None:
