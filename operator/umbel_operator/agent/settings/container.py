@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Annotated
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, ValidatorFunctionWrapHandler, WrapValidator, model_validator
 
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import Part, Text
-from umbel_operator.agent.backends.container.command_line import kind_of
+from umbel_operator.agent.backends.container.command_line import IMAGE_ID, kind_of, names_gpus
 from umbel_operator.agent.settings.site_values import Folder, wrong
 
 
@@ -19,16 +20,32 @@ def _engine(text: str) -> str:
     return text
 
 
+def _gpu(name: object) -> object:
+    if not isinstance(name, int | str) or not re.fullmatch(r"(0|[1-9]\d*)(:\d+)?|(GPU|MIG)-[0-9a-f-]+", str(name)):
+        raise wrong(f"{shown(name)} is not a GPU", "write its number or its UUID, as `nvidia-smi -L` shows them")
+    return name
+
+
+def _id_or_file(text: object, as_file: ValidatorFunctionWrapHandler) -> object:
+    return text if isinstance(text, str) and IMAGE_ID.fullmatch(text) else as_file(text)
+
+
 class ContainerSettings(Part):
     """The settings for running the job's own image on this machine."""
 
     program: Annotated[str, Field(strict=True, max_length=4096), AfterValidator(_engine)] = Field(
         default="podman", description="podman, docker or apptainer, or the absolute path of one of them."
     )
-    images: Mapping[str, Folder] = Field(
+    images: Mapping[str, Annotated[Folder, WrapValidator(_id_or_file)]] = Field(
         default_factory=dict,
         max_length=256,
-        description="For Apptainer: image files by image name. An image that is not listed is pulled.",
+        description="Local images by the name that jobs use: a file for Apptainer, or the full ID of an image that "
+        "podman or Docker has loaded. An image that is not listed is pulled.",
+    )
+    gpus: tuple[Annotated[int | str, BeforeValidator(_gpu)], ...] = Field(
+        default=(),
+        max_length=64,
+        description="The GPUs that jobs and trials may use, by number or by UUID. Default: all of the machine's.",
     )
     options: tuple[Text, ...] = Field(
         default=(),
@@ -39,8 +56,19 @@ class ContainerSettings(Part):
 
     @model_validator(mode="after")
     def _files_for_apptainer(self) -> ContainerSettings:
-        if self.images and kind_of(self.program) != "apptainer":
-            raise wrong(
-                "has images, which only Apptainer runs from files", f"take it out, and use `{self.program} load`"
-            )
+        is_apptainer = kind_of(self.program) == "apptainer"
+        are_files = [image.startswith("/") for image in self.images.values()]
+        if any(are_files) and not is_apptainer:
+            remedy = f"use `{self.program} load`, and give the image's ID"
+            raise wrong("has images, which only Apptainer runs from files", remedy)
+        if is_apptainer and not all(are_files):
+            raise wrong("has an image's ID, which Apptainer does not know", "give the absolute path of its file")
+        return self
+
+    @model_validator(mode="after")
+    def _one_choice_of_gpus(self) -> ContainerSettings:
+        if len(set(map(str, self.gpus))) < len(self.gpus):
+            raise wrong("lists a GPU twice", "list each once, since two jobs never share one")
+        if self.gpus and names_gpus(self.options):
+            raise wrong("has gpus, and also options that name GPUs", "take them out of options")
         return self

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Literal
@@ -10,15 +11,27 @@ from typing import Literal
 from umbel_operator.agent.backends.container.spec import ContainerSpec, Mount
 
 Kind = Literal["podman", "docker", "apptainer"]
+Gpus = Mapping[str, Sequence[str]]  # their numbers or UUIDs, by the name of their resource
 
 KINDS: dict[str, Kind] = {"podman": "podman", "docker": "docker", "apptainer": "apptainer"}  # by the program's name
 LABEL = "umbel.dev/container"
 APP = "/app"
+IMAGE_ID = re.compile(r"(sha256:)?[0-9a-f]{64}")
 NVIDIA = "nvidia.com/gpu"
-APPTAINER_GPUS = {NVIDIA: "--nv", "amd.com/gpu": "--rocm"}
+AMD = "amd.com/gpu"
+APPTAINER_GPUS = {NVIDIA: "--nv", AMD: "--rocm"}
+VISIBLE_GPUS = {NVIDIA: "CUDA_VISIBLE_DEVICES", AMD: "ROCR_VISIBLE_DEVICES"}
 NETWORK_OPTIONS = ("--network", "--net")
 NO_NETWORK = ("--network=none", "--hostname=localhost")  # the ranks of torch find each other by the host's name
 GPU_OPTIONS = ("--gpus", "--nv", "--nvccli", "--rocm")
+PROXIES = ("http_proxy", "https_proxy", "ftp_proxy", "all_proxy")
+# Apptainer takes each of its options from a variable too. These would give a container more files or devices.
+APPTAINER_MOUNTS = tuple(
+    f"{prefix}_{option}" for prefix in ("APPTAINER", "SINGULARITY") for option in ("BIND", "BINDPATH", "MOUNT")
+)
+APPTAINER_ADDITIONS = re.compile(
+    r"(APPTAINER|SINGULARITY)(ENV_.*|_(ENV|ENV_FILE|HOME|OVERLAY(IMAGE)?|FUSESPEC|WRITABLE|NV|NVCCLI|ROCM))"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +47,8 @@ class User:
 class Abilities:
     """What an engine can do for the agent's user.
 
-    ``rootless``: the engine runs without root. ``limits``: the resources that it can limit, of cpu and memory.
-    ``keeps_groups``: it can give a container the user's supplementary groups.
+    ``rootless``: the engine runs without root. ``limits``: those that it accepts, of cpu and memory; only the probe
+    tells whether they apply. ``keeps_groups``: it can give a container the user's supplementary groups.
     """
 
     kind: Kind
@@ -65,12 +78,43 @@ def without_network(options: Sequence[str]) -> tuple[str, ...]:
     return tuple(rest)
 
 
+def site_chooses_gpus(spec: ContainerSpec) -> bool:
+    """Whether the site file says which GPUs every container gets."""
+    if kind_of(spec.program) == "apptainer" and spec.environment.keys() & VISIBLE_GPUS.values():
+        return True
+    return names_gpus(spec.options)
+
+
+def requested_gpus(spec: ContainerSpec) -> Mapping[str, int]:
+    """Returns how many GPUs Umbel has to choose for the container."""
+    return {} if site_chooses_gpus(spec) else spec.gpus
+
+
+def gpu_variables(engine: Abilities, gpus: Gpus) -> dict[str, str]:
+    """Apptainer hands a container all GPUs or none, so the driver's library is told which ones to show."""
+    if engine.kind != "apptainer":
+        return {}
+    chosen = {variable: ",".join(gpus[resource]) for resource, variable in VISIBLE_GPUS.items() if resource in gpus}
+    return chosen | ({"CUDA_DEVICE_ORDER": "PCI_BUS_ID"} if NVIDIA in gpus else {})  # the order of nvidia-smi
+
+
+def engine_environment(environment: Mapping[str, str]) -> dict[str, str]:
+    """Returns the agent's variables, without those by which a shell's profile would widen a container."""
+    return {
+        name: value
+        for name, value in environment.items()
+        if name not in APPTAINER_MOUNTS and not APPTAINER_ADDITIONS.fullmatch(name)
+    }
+
+
 def run_command(
-    spec: ContainerSpec, engine: Abilities, user: User, identifier: str, command: Sequence[str]
+    spec: ContainerSpec, engine: Abilities, user: User, identifier: str, command: Sequence[str], gpus: Gpus
 ) -> list[str]:
     """Returns the line that runs ``command`` in the container, in the foreground. The site's options come last, so that
     they prevail. ``identifier``: the value of the label by which the container is found again."""
-    shared = [*map(_mount_option, spec.mounts), *_limit_options(spec, engine), *_gpu_options(spec, engine)]
+    shared = [*map(_mount_option, spec.mounts), *_limit_options(spec, engine), *_gpu_options(spec, engine, gpus)]
+    # Each engine would pass on its own proxy, with the password, unless the command line sets these.
+    shared += [f"--env={name}=" for proxy in PROXIES for name in (proxy, proxy.upper())]
     if engine.kind == "apptainer":
         return [spec.program, "exec", *shared, *_apptainer_options(spec), apptainer_image(spec), *command]
     labels = [f"--label={name}={value}" for name, value in {**spec.labels, LABEL: identifier}.items()]
@@ -78,9 +122,9 @@ def run_command(
         *(spec.program, "run", "--rm", "--pull=never", "--log-driver=none", *labels),
         *("--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges"),
         "--security-opt=label=disable",  # with SELinux, the engine would have to relabel the dataset's files
-        *_user_options(engine, user),
+        *_user_options(engine, user, spec.options),
         *(() if opens_network(spec.options) else NO_NETWORK),
-        *(("--http-proxy=false",) if engine.kind == "podman" else ()),  # it would pass on the agent's proxy password
+        *(("--http-proxy=false",) if engine.kind == "podman" else ()),
         # Ranks and data loaders exchange tensors in /dev/shm. What they use counts as the container's memory.
         f"--shm-size={spec.memory or 1 << 40}",
         *shared,
@@ -99,7 +143,7 @@ def apptainer_image(spec: ContainerSpec) -> str:
     return f"docker://{name}{at}{digest}"
 
 
-def apptainer_probe(spec: ContainerSpec, engine: Abilities) -> list[str]:
+def apptainer_dry_run(spec: ContainerSpec, engine: Abilities) -> list[str]:
     """Returns the line that runs nothing in the image, under these limits. Apptainer first pulls it into its cache."""
     options = [*_limit_options(spec, engine), *without_network(spec.options)]
     return [spec.program, "exec", "--containall", *options, apptainer_image(spec), "true"]
@@ -115,14 +159,19 @@ def _apptainer_options(spec: ContainerSpec) -> Iterator[str]:
     yield from without_network(spec.options) if uses_host else spec.options
 
 
-def _user_options(engine: Abilities, user: User) -> Iterator[str]:
-    yield f"--user={user.uid}:{user.gid}"
-    if engine.kind == "podman" and engine.rootless:
-        yield "--userns=keep-id"  # so that the user owns the same files inside and outside
-        if user.groups and engine.keeps_groups:
-            yield "--group-add=keep-groups"
-    else:
+def _user_options(engine: Abilities, user: User, site_options: Sequence[str]) -> Iterator[str]:
+    if not (engine.kind == "podman" and engine.rootless):
+        yield f"--user={user.uid}:{user.gid}"
         yield from (f"--group-add={group}" for group in user.groups)
+        return
+    if any(option.partition("=")[0] in ("--userns", "--user", "-u") for option in site_options):
+        yield from (f"--user={user.uid}:{user.gid}", "--userns=keep-id")
+    else:
+        # In rootless podman, user 0 is the agent's own ordinary user. To give that user any other number, podman
+        # would store the whole image again with other owners.
+        yield from ("--user=0:0", "--userns=host")
+    if user.groups and engine.keeps_groups:
+        yield "--group-add=keep-groups"
 
 
 def _mount_option(mount: Mount) -> str:
@@ -139,14 +188,17 @@ def _limit_options(spec: ContainerSpec, engine: Abilities) -> Iterator[str]:
         yield f"--memory={spec.memory}"
 
 
-def _gpu_options(spec: ContainerSpec, engine: Abilities) -> Iterator[str]:
-    """Asks for the machine's first GPUs, unless the site's options say which ones a container gets."""
-    if any(option.partition("=")[0] in GPU_OPTIONS or "/gpu=" in option for option in spec.options):
+def names_gpus(options: Sequence[str]) -> bool:
+    return any(option.partition("=")[0] in GPU_OPTIONS or "/gpu=" in option for option in options)
+
+
+def _gpu_options(spec: ContainerSpec, engine: Abilities, gpus: Gpus) -> Iterator[str]:
+    if names_gpus(spec.options):
         return
-    for resource, count in spec.gpus.items():
+    for resource in spec.gpus:
         if engine.kind == "apptainer" and resource in APPTAINER_GPUS:
             yield APPTAINER_GPUS[resource]
         elif engine.kind == "docker" and resource == NVIDIA:
-            yield f"--gpus={count}"
+            yield f'--gpus="device={",".join(gpus[resource])}"'  # Docker reads the value as a line of CSV
         else:  # a device by its name in the Container Device Interface
-            yield from (f"--device={resource}={index}" for index in range(count))
+            yield from (f"--device={resource}={name}" for name in gpus.get(resource, ()))

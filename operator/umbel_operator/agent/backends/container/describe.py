@@ -40,6 +40,7 @@ def describe_container(client: FederatedClient, site: SiteFile, folder: Path, co
     limits = pod_resources(client, site.pods)["limits"]
     gpus = {name: int(parse(amount)) for name, amount in limits.items() if ANY_GPU.fullmatch(name) and parse(amount)}
     variables = {"HOME": site_datasets.TMP, **client_variables.gpu(client, site), **process.environment}
+    data_mounts = list(dataset_mounts(dataset, data_path(client, site)))
     return ContainerSpec(
         program=process.container.program,
         image=process.container.images.get(client.image, client.image),
@@ -49,7 +50,7 @@ def describe_container(client: FederatedClient, site: SiteFile, folder: Path, co
         mounts=(
             Mount(str(folder / STATE), str(INSIDE / STATE), read_only=False),
             Mount(str(folder / TMP), site_datasets.TMP, read_only=False),
-            *dataset_mounts(dataset, data_path(client, site)),
+            *data_mounts,
             *(Mount(path, path) for path in process.app_path),
         ),
         options=process.container.options,
@@ -57,6 +58,9 @@ def describe_container(client: FederatedClient, site: SiteFile, folder: Path, co
         cpus=float(parse(limits.get("cpu", "0"))),
         memory=int(parse(limits.get("memory", "0"))),
         gpus=gpus,
+        allowed_gpus=tuple(map(str, process.container.gpus)) if gpus else (),
+        dataset=client.dataset,
+        data_paths=tuple(mount.target for mount in data_mounts if mount.read_only),
     )
 
 

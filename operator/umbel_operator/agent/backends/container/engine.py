@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from umbel.errors import UmbelError
-from umbel_operator.agent.backends.container import command_line
-from umbel_operator.agent.backends.container.command_line import LABEL, Abilities, User
-from umbel_operator.agent.backends.container.spec import SPEC, STARTED, ContainerSpec
+from umbel_operator.agent.backends.container import command_line, remedies
+from umbel_operator.agent.backends.container.command_line import IMAGE_ID, LABEL, Abilities, User
+from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, CLAIMED_GPUS, SPEC, STARTED, ContainerSpec
+from umbel_operator.agent.backends.process import process_table
 from umbel_operator.names import short_hash
 
 FIELD = "process.container.program"
@@ -62,6 +63,7 @@ def ask_abilities(program: str) -> Abilities:
 
 
 def _read_abilities(program: str, info: Mapping[str, Any]) -> Abilities:
+    """Reads only what decides the command line: an engine starts nothing with an option that it does not accept."""
     if "host" in info:  # podman, which some distributions also install under the name docker
         host = info["host"]
         rootless = host["security"]["rootless"]
@@ -80,10 +82,13 @@ def pull_command(spec: ContainerSpec, engine: Abilities) -> Sequence[str]:
     """Returns the command that fetches the image; nothing if the engine has it."""
     if engine.kind == "apptainer":
         # `apptainer pull` would write a second copy beside the one in its cache.
-        return () if spec.image.startswith("/") else command_line.apptainer_probe(spec, engine)
+        return () if spec.image.startswith("/") else command_line.apptainer_dry_run(spec, engine)
     try:
         _call(spec.program, "image", "inspect", "--", spec.image)
     except EngineError:
+        if IMAGE_ID.fullmatch(spec.image):
+            remedy = f"load it, or correct the ID by `{spec.program} images --no-trunc`"
+            raise EngineError(f"process.container.images: there is no image {spec.image}; {remedy}") from None
         return spec.program, "pull", "--", spec.image
     return ()
 
@@ -96,9 +101,29 @@ def with_tried_limits(spec: ContainerSpec, engine: Abilities) -> Abilities:
     working = set()
     for name in LIMITS:
         with contextlib.suppress(EngineError):
-            _call(*command_line.apptainer_probe(spec, replace(engine, limits=frozenset([name]))))
+            _call(*command_line.apptainer_dry_run(spec, replace(engine, limits=frozenset([name]))))
             working.add(name)
     return replace(engine, limits=frozenset(working))
+
+
+def list_images(program: str) -> list[str]:
+    """Returns the names of the engine's images, the newest first. Raises EngineError."""
+    if command_line.kind_of(program) == "apptainer":  # whose cache keeps no names
+        return []
+    names = _call(program, "images", "--digests", "--format={{.Repository}}@{{.Digest}} {{.Repository}}:{{.Tag}}")
+    return [name for name in names.split() if "<none>" not in name and not name.endswith(("@", ":"))]
+
+
+def runs_container(program: str, folder: Path, command_pid: int) -> bool:
+    """Whether the engine's command has got as far as the container's first process."""
+    if command_line.kind_of(program) == "apptainer":
+        # It keeps no list of containers. Their process 1 is a child of the command.
+        children = (entry.pid for entry in process_table.all_processes() if entry.parent == command_pid)
+        return any(process_table.command(pid)[:1] == ["appinit"] for pid in children)
+    try:
+        return bool(_call(program, "ps", "--quiet", f"--filter=label={LABEL}={identifier_of(folder)}").strip())
+    except EngineError:  # podman does not answer while it copies an image
+        return False
 
 
 def remove_container(folder: Path) -> None:
@@ -119,7 +144,7 @@ def remove_container(folder: Path) -> None:
             _call(program, "rm", "--force", "--volumes", *containers, check=False)
             if _call(program, *listing).split():
                 raise _refusal(program, f"the container {containers[0]} is still there after `rm --force`")
-    for name in (STARTED, SPEC):
+    for name in (STARTED, AWAITED_GPUS, CLAIMED_GPUS, SPEC):
         (folder / name).unlink(missing_ok=True)
 
 
@@ -127,17 +152,17 @@ def _call(program: str, *arguments: str, check: bool = True) -> str:
     """Returns the output. Raises EngineError."""
     try:
         done = subprocess.run(
-            [program, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=ANSWER_SECONDS
+            [program, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=ANSWER_SECONDS, env=command_line.engine_environment(os.environ)
         )
     except subprocess.TimeoutExpired:
         raise _refusal(program, f"no answer in {ANSWER_SECONDS:g} s") from None
     except OSError as error:
         raise _refusal(program, str(error.strerror)) from None
     if check and done.returncode:
-        lines = done.stderr.strip().splitlines()
-        raise _refusal(program, lines[-1] if lines else f"exit code {done.returncode}")
+        raise _refusal(program, done.stderr.strip() or f"exit code {done.returncode}")
     return done.stdout
 
 
 def _refusal(program: str, cause: str) -> EngineError:
-    return EngineError(f"{FIELD}: {program} does not work for the agent's user ({cause}); mend its installation")
+    fault = f"{FIELD}: {program} does not work for the agent's user"
+    return EngineError(remedies.explain(fault, cause, "mend its installation"))

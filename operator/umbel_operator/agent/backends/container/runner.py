@@ -1,47 +1,54 @@
 """The process that runs one container, as the spec in a folder describes it. It needs no agent.
 
-It pulls the image, starts the container, passes on TERM, and removes the container at its end.
+It pulls the image, waits for its GPUs, starts the container, passes on TERM, and removes the container at its end.
 
-The container's first process is `FIRST_PROGRAM`. It calls the runner at a Unix socket, and hands over a socket that
-listens on the container's loopback, for the relay. In return it gets its command and its variables, which therefore
-appear neither in a process list nor in the engine's records. This works with an image of any release.
+The container's first process is the probe, which calls the runner at a Unix socket and reports what it sees. Only if
+that keeps the promises to the silo does it get the job's command and variables, which therefore appear neither in a
+process list nor in the engine's records. This works with an image of any release.
 """
 
 from __future__ import annotations
 
 import contextlib
+import datetime
 import json
 import os
 import signal
 import socket
-import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from umbel.client.environment import variables
 from umbel.common import exit_codes
 from umbel.errors import CliError
-from umbel_operator.agent.backends.container import command_line, engine
-from umbel_operator.agent.backends.container.command_line import User
+from umbel_operator.agent.backends.container import command_line, engine, gpus, mounts, remedies
+from umbel_operator.agent.backends.container.command_line import Abilities, Gpus, User
+from umbel_operator.agent.backends.container.engine_process import EngineProcess
 from umbel_operator.agent.backends.container.relay import Relay
-from umbel_operator.agent.backends.container.spec import NOT_PULLED, NOT_STARTED, RELAY, STARTED, ContainerSpec, Mount
+from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, NOT_PULLED, NOT_STARTED, RELAY, STARTED, ContainerSpec, Mount
+from umbel_operator.agent.backends.local.directory import STATE, write
+from umbel_operator.agent.confinement import findings, probe
+from umbel_operator.agent.confinement.probe_report import MAX_BYTES, ProbeReport, probe_command
+from umbel_operator.agent.confinement.probe_result import ProbeResult, forget_result, state_directory_of
 
 SOCKET = "container.sock"
 SOCKET_INSIDE = "/run/umbel/runner.sock"
 HOSTS = "/etc/hosts"
 LOOK_SECONDS = 0.1
-CALL_SECONDS = 60.0
-FIRST_PROGRAM = f"""\
-import json, os, socket
-listener = socket.create_server(("127.0.0.1", 0))
-runner = socket.socket(socket.AF_UNIX)
-runner.connect({SOCKET_INSIDE!r})
-socket.send_fds(runner, [b"listener"], [listener.fileno()])
-command, variables = json.load(runner.makefile("rb"))
-os.execvpe(command[0], command, dict(os.environ, **variables))
-"""
+SLOW_SECONDS = 10.0  # a start that takes longer is explained
+PREPARE_SECONDS = 3600.0  # for an engine that copies or unpacks a large image
+PROBE_SECONDS = probe.SECONDS + 5.0
+
+
+class NotPulled(engine.EngineError):
+    """The engine does not have the image, and cannot get it."""
+
+
+class Stopped(Exception):
+    """The runner was told to stop before the job's code had started."""
 
 
 def command(folder: Path, *, ends_with_caller: bool = False) -> list[str]:
@@ -50,55 +57,57 @@ def command(folder: Path, *, ends_with_caller: bool = False) -> list[str]:
 
 
 class Runner:
-    """Runs one container from outside it.
+    """Runs one container from outside it. If the spec has no command, it is only probed.
 
     ``parent``: the process whose end also ends the container; None if it is to outlive everyone.
     """
 
     def __init__(self, folder: Path, parent: int | None) -> None:
+        self.result: ProbeResult | None = None
         self._folder = folder
+        self._state_dir = state_directory_of(folder)
         self._parent = parent
         self._spec = ContainerSpec.read(folder)
-        self._child: subprocess.Popen[bytes] | None = None
-        self._has_started = False
+        self._child: EngineProcess | None = None
         self._is_stopping = False
 
     def stop(self) -> None:
         """The engine's command passes the signal on to the container."""
         self._is_stopping = True
         if self._child is not None:
-            self._child.terminate()
+            self._child.process.terminate()
 
     def run(self) -> int:
-        """Returns the exit code. Raises EngineError, CliError or OSError."""
+        """Returns the container's exit code. Raises Stopped, EngineError, CliError or OSError."""
         spec = self._spec
         abilities = engine.ask_abilities(spec.program)
         user = engine.container_user()
         secrets = variables.from_files([f"{name}={file}" for name, file in spec.secrets.items()])
         self._prepare_mounts(user)
-
-        pull = engine.pull_command(spec, abilities)
-        if pull and self._run_child(pull):
-            remedy = "the job's author has to push it, or this machine's administrator has to log the engine in"
-            fault = "cannot be pulled or run" if abilities.kind == "apptainer" else "cannot be pulled"
-            return self._give_up(NOT_PULLED, f"the image {spec.image} {fault}; {remedy}")
-
+        self._pull_image(abilities)
         abilities = engine.with_tried_limits(spec, abilities)
-        unlimited = " or ".join(name for name in engine.LIMITS if name not in abilities.limits)
-        if unlimited:
-            print(f"umbel: {spec.program} cannot limit {unlimited} for this user", file=sys.stderr, flush=True)
+        own_gpus = self._wait_for_gpus()
+        environment = {**spec.environment, **secrets, **command_line.gpu_variables(abilities, own_gpus)}
+        promises = self._promises(abilities)
 
         with _listening(self._folder) as calls, _hosts_file(self._folder, spec) as hosts:
-            mounts = (*spec.mounts, Mount(str(self._folder / SOCKET), SOCKET_INSIDE), Mount(str(hosts), HOSTS))
+            all_mounts = (
+                *spec.mounts,
+                *mounts.inner_mounts(spec.mounts),
+                Mount(str(self._folder / SOCKET), SOCKET_INSIDE),
+                Mount(str(hosts), HOSTS),
+            )
             # Docker refuses a limit above the machine's number of processors.
-            spec = replace(spec, mounts=mounts, cpus=min(spec.cpus, os.cpu_count() or 1))
-            first = ("python3", "-I", "-S", "-c", FIRST_PROGRAM)
-            line = command_line.run_command(spec, abilities, user, engine.identifier_of(self._folder), first)
-            code = self._run_child(line, calls, {**spec.environment, **secrets})
-        if not self._has_started:
-            remedy = "check process.container in the site file, and that the image is one of `umbel build`"
-            return self._give_up(NOT_STARTED, f"{spec.program} has not started the container; {remedy}")
-        return code
+            spec = replace(spec, mounts=all_mounts, cpus=min(spec.cpus, os.cpu_count() or 1))
+            first = probe_command("machine", promises.paths, SOCKET_INSIDE)
+            line = command_line.run_command(spec, abilities, user, engine.identifier_of(self._folder), first, own_gpus)
+            with self._running(line, is_quiet=not spec.command) as child:
+                self._probe_and_start(child, calls, promises, environment)
+                if not spec.command:
+                    child.has_ended(SLOW_SECONDS)
+                while spec.command and not child.has_ended(1.0 if self._parent else None) and not self._is_orphan():
+                    pass
+                return child.end()
 
     def _prepare_mounts(self, user: User) -> None:
         """Makes the container's own folders, and gives them to its user. Raises CliError for any other that is
@@ -114,56 +123,154 @@ class Runner:
                 for path in (*source.rglob("*"), source):
                     os.chown(path, user.uid, user.gid, follow_symlinks=False)
 
-    def _run_child(
-        self, line: Sequence[str], calls: socket.socket | None = None, environment: dict[str, str] | None = None
-    ) -> int:
-        """Returns the exit code as a shell reports it."""
-        if self._is_stopping:
-            return exit_codes.STOPPED
-        child = self._child = subprocess.Popen(line, stdin=subprocess.DEVNULL)
-        try:
-            while child.poll() is None:
-                is_orphan = self._parent is not None and os.getppid() != self._parent
-                if is_orphan or (self._is_stopping and not self._has_started):
-                    self._is_stopping = True
-                    break
-                with contextlib.suppress(TimeoutError, subprocess.TimeoutExpired):
-                    if calls is not None and not self._has_started:
-                        self._answer(calls.accept()[0], environment or {})
-                        calls.close()
-                    else:
-                        child.wait(1.0 if self._parent or not self._has_started else None)
-        finally:
-            child.kill()
-        code = child.wait()
-        return code if code >= 0 else 128 - code
+    def _pull_image(self, abilities: Abilities) -> None:
+        image = self._spec.image
+        pull = engine.pull_command(self._spec, abilities)
+        if not pull:
+            return
+        _tell(f"fetching the image {image}; the first time, a large one takes minutes")
+        with self._running(pull, is_quiet=True) as child:
+            while not child.has_ended(LOOK_SECONDS):
+                self._heed_stop()
+        self._heed_stop()
+        if child.process.returncode:
+            fault = f"the image {image} cannot be pulled"
+            if abilities.kind == "apptainer":
+                raise NotPulled(remedies.explain(f"{fault} or run", child.last_errors, remedies.FOR_A_PULL))
+            remedy = f"{remedies.FOR_A_PULL}. {remedies.FOR_A_LOADED_IMAGE}"
+            raise NotPulled(remedies.explain(fault, child.last_errors, remedy))
 
-    def _answer(self, call: socket.socket, environment: dict[str, str]) -> None:
-        """Answers the container's first process."""
-        with call:
-            call.settimeout(CALL_SECONDS)
-            _, descriptors, _, _ = socket.recv_fds(call, 64, 1)
-            if not descriptors:
-                return
-            listener = socket.socket(fileno=descriptors[0])
-            relay = f"127.0.0.1:{listener.getsockname()[1]}"
-            if self._spec.route is None:
-                listener.close()
-            else:
-                Relay(listener, self._spec.route).start()
-            arguments = [
-                argument.replace(RELAY, relay) if argument.startswith("--server=") else argument
-                for argument in self._spec.command
-            ]
-            call.sendall(json.dumps([arguments, environment]).encode())
-        self._has_started = True
+    def _wait_for_gpus(self) -> Gpus:
+        requested = command_line.requested_gpus(self._spec)
+        usable = gpus.usable_gpus(self._spec)
+        # A probe alone computes nothing, so it may look at a GPU that is busy.
+        if not requested or not self._spec.command or self._state_dir is None:
+            return {resource: usable[resource][:count] for resource, count in requested.items()}
+        awaited = self._folder / AWAITED_GPUS
+        while (claim := gpus.claim_gpus(self._folder, self._state_dir, requested, usable)) is None:
+            if not awaited.exists():
+                _tell("waiting for its turn, since other jobs or trials use the GPUs")
+                write(awaited, ", ".join(sorted(requested)))
+            time.sleep(1.0)
+            self._heed_stop()
+        awaited.unlink(missing_ok=True)
+        return claim
+
+    def _promises(self, abilities: Abilities) -> findings.Promises:
+        spec = self._spec
+        writable = {mount.source: mount.target for mount in spec.mounts if not mount.read_only}
+        state = writable.get(str(self._folder / STATE), "") if self._state_dir else ""
+        return findings.Promises(
+            engine=f"rootless {abilities.kind}" if abilities.rootless else abilities.kind,
+            image=spec.image,
+            dataset=spec.dataset,
+            paths=probe.Paths(list(spec.data_paths), list(writable.values()), state),
+            has_network=command_line.opens_network(spec.options),
+            cpus=spec.cpus,
+            memory=spec.memory,
+            gpus=None if command_line.site_chooses_gpus(spec) else sum(spec.gpus.values()),
+        )
+
+    def _probe_and_start(
+        self, child: EngineProcess, calls: socket.socket, promises: findings.Promises, environment: Mapping[str, str]
+    ) -> None:
+        """Takes the probe's report, and answers with the job's command unless a promise is broken."""
+        if self._state_dir is not None:
+            forget_result(self._state_dir, promises.dataset)
+        with self._wait_for_call(child, calls) as call:
+            calls.close()
+            try:
+                listener, report = _receive_report(call)
+            except (OSError, ValueError) as error:
+                fault = "does not answer" if isinstance(error, TimeoutError) else "gives no report that can be read"
+                raise self._explain_failure(child, f"the probe in the container {fault}") from None
+            with listener:
+                result = self.result = self._judge(report, promises, environment)
+                if not self._spec.command:
+                    return
+                if result.messages("REFUSED"):
+                    raise CliError(f"the job's code was not started. {'. '.join(result.messages('REFUSED'))}")
+                for message in result.messages("FAULT", "warning"):
+                    _tell(f"warning: {message}")
+                self._heed_stop()
+                child.show_errors()
+                call.sendall(json.dumps([self._start_relay(listener), environment]).encode())
         (self._folder / STARTED).touch()
 
-    def _give_up(self, code: int, message: str) -> int:
-        if self._is_stopping:
-            return exit_codes.STOPPED
-        print(f"umbel: {message}", file=sys.stderr)
-        return code
+    def _wait_for_call(self, child: EngineProcess, calls: socket.socket) -> socket.socket:
+        """The engine may take long to prepare the image. Once the container runs, the probe has to call soon."""
+        program = self._spec.program
+        deadline = time.monotonic() + PREPARE_SECONDS
+        next_question = time.monotonic() + SLOW_SECONDS
+        has_explained = False
+        while not child.has_ended():
+            self._heed_stop()
+            with contextlib.suppress(TimeoutError):
+                return calls.accept()[0]
+            now = time.monotonic()
+            if now > deadline:
+                raise self._explain_failure(child, "the probe in the container does not answer")
+            if now > next_question:
+                next_question = now + SLOW_SECONDS
+                if engine.runs_container(program, self._folder, child.process.pid):
+                    deadline = min(deadline, now + PROBE_SECONDS)
+                elif not has_explained:
+                    _tell(f"{program} still prepares the container; if it has to copy the image, that takes minutes")
+                    has_explained = True
+        raise self._explain_failure(child, f"{program} has not started the container")
+
+    def _judge(self, report: ProbeReport, promises: findings.Promises, environment: Mapping[str, str]) -> ProbeResult:
+        leaked = findings.find_leaked_variables(report, os.environ, self._spec.options)
+        # The job gets its own variables only after this, and they belong into the table too.
+        gpu_choice = report.gpu_choice | {name: environment[name] for name in probe.GPU_VARIABLES if name in environment}
+        names = sorted({*report.variables, *environment})
+        rows = findings.judge(report.model_copy(update={"variables": names, "gpu_choice": gpu_choice}), promises, leaked)
+        result = ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=rows)
+        if self._state_dir is not None and promises.dataset:
+            result.keep(self._state_dir)
+        return result
+
+    def _start_relay(self, listener: socket.socket) -> list[str]:
+        """Returns the job's command, with the relay's address in it."""
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        if self._spec.route is not None:
+            Relay(listener.dup(), self._spec.route).start()
+        return [word.replace(RELAY, address) if word.startswith("--server=") else word for word in self._spec.command]
+
+    @contextlib.contextmanager
+    def _running(self, line: Sequence[str], *, is_quiet: bool) -> Iterator[EngineProcess]:
+        self._heed_stop()
+        child = self._child = EngineProcess(line, command_line.engine_environment(os.environ), is_quiet=is_quiet)
+        try:
+            yield child
+        finally:
+            child.end()
+
+    def _explain_failure(self, child: EngineProcess, fault: str) -> engine.EngineError:
+        self._heed_stop()
+        child.has_ended(1.0)  # its last words may be on their way
+        child.end()
+        return engine.EngineError(remedies.explain(fault, child.last_errors, remedies.FOR_A_START))
+
+    def _heed_stop(self) -> None:
+        if self._is_stopping or self._is_orphan():
+            raise Stopped
+
+    def _is_orphan(self) -> bool:
+        return self._parent is not None and os.getppid() != self._parent
+
+
+def _receive_report(call: socket.socket) -> tuple[socket.socket, ProbeReport]:
+    """Returns the socket that listens in the container, and the report. Raises OSError or ValueError."""
+    call.settimeout(PROBE_SECONDS)
+    _, (descriptor,), _, _ = socket.recv_fds(call, 1, 1)
+    with socket.socket(fileno=descriptor) as listener, call.makefile("rb") as stream:
+        report = ProbeReport.model_validate_json(stream.readline(MAX_BYTES))
+        return listener.dup(), report
+
+
+def _tell(message: str) -> None:
+    print(f"umbel: {message}", file=sys.stderr, flush=True)
 
 
 @contextlib.contextmanager
@@ -202,9 +309,11 @@ def main(folder: Path, parent: int | None) -> int:
         signal.signal(number, lambda *_: runner.stop())
     try:
         return runner.run()
+    except Stopped:
+        return exit_codes.STOPPED
     except (engine.EngineError, CliError, OSError) as error:
-        print(f"umbel: {error}", file=sys.stderr)
-        return NOT_STARTED
+        _tell(str(error))
+        return NOT_PULLED if isinstance(error, NotPulled) else NOT_STARTED
     finally:
         with contextlib.suppress(engine.EngineError, OSError):  # the spec stays then, and the agent tries again
             engine.remove_container(folder)

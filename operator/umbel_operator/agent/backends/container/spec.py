@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 SPEC = "container.json"  # exists as long as the container may
 STARTED = "container-started"  # exists once the container's first process runs
+CLAIMED_GPUS = "container-gpus.json"  # the GPUs that no other container gets
+AWAITED_GPUS = "container-waits"  # names the kinds of GPU for which the container waits
 RELAY = "{relay}"  # in the command: HOST:PORT at which the container reaches the server
 
 # The runner's own exit codes. Otherwise it ends with that of the container.
@@ -44,6 +46,8 @@ class ContainerSpec:
 
     ``options``: the site's own, for the engine. ``secrets``: the files that hold the values of further variables.
     ``gpus``: their number by the name of their resource. ``cpus``, ``memory``: 0 means no limit.
+    ``allowed_gpus``: those that the site lets jobs use; none means all. ``data_paths``: where the container has the
+    read-only files of the ``dataset``.
     """
 
     program: str
@@ -58,17 +62,26 @@ class ContainerSpec:
     memory: int = 0
     gpus: Mapping[str, int] = field(default_factory=dict)
     route: Route | None = None
+    allowed_gpus: tuple[str, ...] = ()
+    dataset: str = ""
+    data_paths: tuple[str, ...] = ()
 
     def text(self) -> str:
         return json.dumps(asdict(self), indent=1, sort_keys=True)
+
+    def text_for_digest(self) -> str:
+        """Leaves out what only the probe needs, so that a client of Umbel 0.6 keeps its digest and runs on."""
+        omitted = {"dataset", "data_paths", *(() if self.allowed_gpus else ("allowed_gpus",))}
+        values = {name: value for name, value in asdict(self).items() if name not in omitted}
+        return json.dumps(values, indent=1, sort_keys=True)
 
     @classmethod
     def read(cls, folder: Path) -> ContainerSpec:
         """Ignores fields that a later version has added. Raises OSError."""
         stored = json.loads((folder / SPEC).read_text())
         values = {each.name: stored[each.name] for each in fields(cls) if each.name in stored}
-        values["command"] = tuple(values["command"])
-        values["options"] = tuple(values["options"])
+        for name in ("command", "options", "allowed_gpus", "data_paths"):
+            values[name] = tuple(values.get(name, ()))
         values["mounts"] = tuple(Mount(*mount) for mount in values["mounts"])
         values["route"] = Route(**values["route"]) if values["route"] else None
         return cls(**values)

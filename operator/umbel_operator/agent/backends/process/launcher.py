@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from umbel_operator.agent.backends.container.spec import SPEC, STARTED
+from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, SPEC, STARTED
 from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.backends.local.directory import LOG, STATE, remove
 from umbel_operator.agent.backends.process import process_table
@@ -48,26 +48,36 @@ class Exit:
 class ProcessState:
     """The observed state of a start. ``leader``: whether its shell is alive. ``alive``: whether any process of its
     session is. ``exit``: how the client ended, if that was recorded. A container counts as alive as long as it may
-    exist. ``starting``: it has not begun to run yet."""
+    exist. ``starting``: it has not begun to run yet. ``awaited_gpus``: the kinds of GPU for which it waits."""
 
     leader: bool = False
     alive: bool = False
     exit: Exit | None = None
     starting: bool = False
+    awaited_gpus: str = ""
 
 
 def observe(folder: Path, token: str) -> ProcessState:
     """Raises OSError."""
     leader = _leader(folder, token)
-    there = leader is not None and process_table.is_alive(leader)
-    left = leader is not None and not there and bool(_members(leader, folder, token))
-    return ProcessState(there, there or left or (folder / SPEC).exists(), _exit(folder), _is_starting(folder))
+    leader_lives = leader is not None and process_table.is_alive(leader)
+    has_orphans = leader is not None and not leader_lives and bool(_members(leader, folder, token))
+    is_alive = leader_lives or has_orphans or (folder / SPEC).exists()
+    return ProcessState(leader_lives, is_alive, _exit(folder), _is_starting(folder), _awaited_gpus(folder))
 
 
 def is_running(folder: Path, token: str) -> object:
     """Returns a value that changes when the client starts or ends. It is cheap enough to be read every second."""
     leader = _leader(folder, token)
-    return leader is not None and process_table.is_alive(leader), _exit(folder), _is_starting(folder)
+    leader_lives = leader is not None and process_table.is_alive(leader)
+    return leader_lives, _exit(folder), _is_starting(folder), _awaited_gpus(folder)
+
+
+def _awaited_gpus(folder: Path) -> str:
+    try:
+        return (folder / AWAITED_GPUS).read_text()
+    except FileNotFoundError:
+        return ""
 
 
 def _is_starting(folder: Path) -> bool:

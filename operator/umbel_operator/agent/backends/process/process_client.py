@@ -25,6 +25,7 @@ from umbel_operator.agent.managed_client import Diagnosis, failed, not_ready, re
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import ProcessSettings, SiteFile
+from umbel_operator.client_schema import NOT_ENOUGH
 from umbel_operator.names import short_hash
 
 RUNNING = "Running"
@@ -33,12 +34,13 @@ CRASH_LOOP = "CrashLoopBackOff"
 REFUSED = "Refused"
 NOT_STARTED = "CreateContainerConfigError"
 IMAGE_PULL = "ImagePullBackOff"
+UNSCHEDULABLE = "Unschedulable"
 SHELL_EXITS = (126, 127)  # the shell's exit codes if the program is missing or cannot be run
 SETTLED_SECONDS = 10.0  # a restarted client counts as running once it has been alive this long
 STOP_LOOK_SECONDS = 0.5
 CONTAINER_FAULTS = {  # by the runner's exit code
     spec.NOT_PULLED: (IMAGE_PULL, "the silo cannot pull the image; check that it is pushed, and the silo's login"),
-    spec.NOT_STARTED: (NOT_STARTED, "the silo's engine does not start the container; its log in the silo says why"),
+    spec.NOT_STARTED: (NOT_STARTED, "the silo cannot start or confine the container; its log in the silo says why"),
 }
 
 
@@ -155,6 +157,8 @@ class ProcessClient(FolderClient):
         if start.stopping is not None:
             return not_ready(PENDING, "the client is being restarted with its new settings")
         state = self._state(own)
+        if state.leader and state.awaited_gpus:  # in a pod's words, by which the hub lets jobs take turns
+            return not_ready(UNSCHEDULABLE, f"other jobs or trials use the silo's GPUs{NOT_ENOUGH}{state.awaited_gpus}")
         if state.leader and state.starting and not start.failures:
             return not_ready(PENDING, "the client's image is being pulled, or its container started")
         if state.leader:
@@ -216,7 +220,7 @@ class ProcessClient(FolderClient):
     def _command_digest(self, own: ClientFolder, server: ServerAddress) -> str:
         """Leaves out the agent's environment, and the table's settings, which have a digest of their own."""
         if self._process.container is not None:
-            return client_command.digest(self._container(own, server).text())
+            return client_command.digest(self._container(own, server).text_for_digest())
         return client_command.digest(self._command(own, server), self._environment({}))
 
     def _container(self, own: ClientFolder, server: ServerAddress) -> ContainerSpec:

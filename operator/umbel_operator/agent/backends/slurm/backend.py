@@ -25,6 +25,7 @@ from umbel_operator.agent.backends.slurm.scheduler.base import (
     Unavailable,
 )
 from umbel_operator.agent.backends.slurm.slurm_client import SlurmClient
+from umbel_operator.agent.confinement.probe_result import collect_from_slurm
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.plan import ClientPlan
 from umbel_operator.agent.settings.site import SiteFile
@@ -203,6 +204,8 @@ class SlurmBackend:
             found = self._directory.all()
             for kept in found:
                 bound_log(kept.folder / LOG)
+                for message in collect_from_slurm(kept.folder):
+                    logs.warning("a client's container is not as promised", client=kept.owner.client, error=message)
             return found
 
     def _carry_out(self, action: object) -> None:

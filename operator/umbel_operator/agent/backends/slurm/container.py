@@ -1,4 +1,4 @@
-"""Runs a client in the job's image with Apptainer or SingularityCE. Pure.
+"""Runs a client in the job's image with Apptainer or SingularityCE.
 
 With `--containall`, a container gets only variables with the prefix APPTAINERENV_, or SINGULARITYENV_ for
 SingularityCE, which knows only this one. The batch script exports the variables that are the same for every rank. The
@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from umbel_operator.agent.backends.container.mounts import dataset_mounts
+from umbel_operator.agent.backends.container.mounts import dataset_mounts, inner_mounts
+from umbel_operator.agent.confinement.probe import Paths
 from umbel_operator.agent.backends.local.directory import STATE, TLS, TMP
 from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_in_container
 from umbel_operator.agent.settings.slurm import SlurmSettings
@@ -93,9 +94,18 @@ def binds(slurm: SlurmSettings, folder: Path, dataset: SiteDataset, *, first: bo
     else:
         yield f"{folder}:{folder}:ro"
         yield f"{folder / STATE}:{folder / STATE}"
-    for mount in dataset_mounts(dataset, dataset.path and data_path(dataset.path, first=first)):
+    mounts = list(dataset_mounts(dataset, dataset.path and data_path(dataset.path, first=first)))
+    # The inner mounts are those of the agent's node. If a compute node has more, the probe finds them.
+    for mount in mounts if first else (*mounts, *inner_mounts(mounts)):
         yield f"{mount.source}:{mount.target}:{'ro' if mount.read_only else 'rw'}"
     for variable in dataset.secret_env:
         yield f"{variable.file}:{variable.file}:ro"
     for path in slurm.app_path:
         yield f"{path}:{path}:ro"
+
+
+def probed_paths(folder: Path, dataset: SiteDataset) -> Paths:
+    mounts = list(dataset_mounts(dataset, dataset.path and data_path(dataset.path)))
+    state = str(folder / STATE)
+    caches = [mount.target for mount in mounts if not mount.read_only]
+    return Paths([mount.target for mount in mounts if mount.read_only], [state, *caches], state)

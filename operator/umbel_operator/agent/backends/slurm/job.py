@@ -1,4 +1,4 @@
-"""Builds a client's Slurm job: its script and its options. Pure."""
+"""Builds a client's Slurm job: its script and its options."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from pathlib import Path
 from umbel.common import exit_codes
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import Allocation, allocation
+from umbel_operator.agent.backends.container.command_line import APPTAINER_MOUNTS
 from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.confinement.findings import Promises
+from umbel_operator.agent.confinement.probe_report import probe_command
+from umbel_operator.agent.confinement.probe_result import SLURM_REPORT
 from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
@@ -110,6 +114,10 @@ class SlurmJob:
     def _preparation(self) -> Iterator[str]:
         """Yields the lines that run before the client. The job ends if one of them fails."""
         steps = [(f"slurm.modules: {name}", f"module load {name}") for name in self.slurm.modules]
+        if self.slurm.container is not None and self._prepared and not self.first:
+            # A profile or a module may tell Apptainer to mount the center's file systems. Only the site file may.
+            unwanted = [name for name in APPTAINER_MOUNTS if name not in self._environment()]
+            steps.append(("clearing Apptainer's mounts", f"unset {' '.join(unwanted)}"))
         steps += [(f"slurm.setup[{n}]", f"eval {shlex.quote(line)}") for n, line in enumerate(self.slurm.setup)]
         for field, command in steps:
             said = shlex.quote(f"umbel: {field} has failed; correct the site file")
@@ -156,5 +164,21 @@ class SlurmJob:
             options = [f"--bind={bind}" for bind in binds]
             options += [f"--bind={self.earlier_state}:{self.earlier_state}:ro"] if self.earlier_state else []
             options = options if self.first else [*container.writable(slurm, self.folder), *options]
+            words = words if self.first else self._after_probe(words)
             return container.command(slurm, self.client.image, options, words, self._prefixes)
         return words
+
+    def _after_probe(self, command: list[str]) -> list[str]:
+        """Returns the command that probes a rank's container, and then becomes ``command``."""
+        share = self._allocation
+        promises = Promises(
+            engine="Slurm",
+            image=self.client.image,
+            dataset=self.client.dataset,
+            paths=container.probed_paths(self.folder, self.site.datasets[self.client.dataset]),
+            has_network=True,
+            cpus=share.tasks * share.cpus_per_task,
+            memory=int(share.memory or 0),
+        )
+        report_file = str(self.folder / SLURM_REPORT)
+        return probe_command("slurm", promises.paths, report_file, promises.model_dump_json(), *command)

@@ -1,0 +1,96 @@
+"""Shares the machine's GPUs among the clients and trials of one agent.
+
+A container's claim is a file beside its spec. Both are removed only when the container is gone, so a claim also holds
+after the agent or the runner was killed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import yaml
+
+from umbel.errors import CliError
+from umbel_operator.agent.backends.container.command_line import AMD, NVIDIA, Gpus, requested_gpus
+from umbel_operator.agent.backends.container.spec import CLAIMED_GPUS, SPEC, ContainerSpec
+from umbel_operator.agent.backends.local.directory import TRIAL_LOCK, TRIALS, is_locked, write
+
+CDI_FOLDERS = (Path("/etc/cdi"), Path("/var/run/cdi"))
+DRM = Path("/sys/class/drm")
+AMD_VENDOR = "0x1002"
+ANSWER_SECONDS = 60.0
+
+
+def find_gpus(resource: str) -> list[str]:
+    """Returns the numbers of the machine's GPUs of this kind."""
+    numbers = _ask_nvidia_smi() if resource == NVIDIA else []
+    numbers = numbers or sorted({name for name in _read_cdi_names(resource) if name.isdecimal()}, key=int)
+    if not numbers and resource == AMD:
+        return _first(sum(file.read_text().strip() == AMD_VENDOR for file in DRM.glob("renderD*/device/vendor")))
+    return numbers
+
+
+def _ask_nvidia_smi() -> list[str]:
+    command = ["nvidia-smi", "--query-gpu=index", "--format=csv,noheader"]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=ANSWER_SECONDS)
+    except (OSError, subprocess.SubprocessError):
+        return []
+    return [line.strip() for line in done.stdout.splitlines() if line.strip().isdecimal()]
+
+
+def _read_cdi_names(resource: str) -> Iterator[str]:
+    for file in (file for folder in CDI_FOLDERS for pattern in ("*.yaml", "*.json") for file in folder.glob(pattern)):
+        with contextlib.suppress(OSError, yaml.YAMLError, KeyError, TypeError):  # the engine skips such a file too
+            description = yaml.safe_load(file.read_bytes())
+            if description["kind"] == resource:
+                yield from (str(device["name"]) for device in description["devices"])
+
+
+def usable_gpus(spec: ContainerSpec) -> Gpus:
+    """Returns the GPUs from which the container gets its own. Raises CliError if waiting would not help."""
+    usable = {}
+    for resource, count in requested_gpus(spec).items():
+        # The engine may know GPUs that are not found here. Then all jobs take turns on the first ones.
+        usable[resource] = list(spec.allowed_gpus) or find_gpus(resource) or _first(count)
+        if count > len(usable[resource]):
+            owner = "process.container.gpus lists" if spec.allowed_gpus else "this machine has"
+            fault = f"the job requests {count} of {resource}, and {owner} {len(usable[resource])}"
+            raise CliError(f"{fault}; the job's author has to request fewer")
+    return usable
+
+
+def claim_gpus(folder: Path, state_dir: Path, requested: Mapping[str, int], usable: Gpus) -> Gpus | None:
+    """Claims all that the folder's container requests, or else none and returns None. Raises OSError."""
+    with (state_dir / "gpus.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        others = [_read_claim(file.parent) for file in state_dir.glob(f"*/*/{SPEC}") if file.parent != folder]
+        claim: dict[str, Sequence[str]] = {}
+        for resource, count in requested.items():
+            busy = {gpu for other in others for gpu in other.get(resource, ())}
+            claim[resource] = [gpu for gpu in usable[resource] if gpu not in busy][:count]
+            if len(claim[resource]) < count:
+                return None
+        write(folder / CLAIMED_GPUS, json.dumps(claim))
+    return claim
+
+
+def _read_claim(folder: Path) -> Gpus:
+    if folder.parent.name == TRIALS and not is_locked(folder.with_name(folder.name + TRIAL_LOCK)):
+        return {}  # the trial's command is gone, as after a reboot
+    try:
+        spec = ContainerSpec.read(folder)
+        if not spec.dataset:  # Umbel 0.6 has started it, and gave every container the first GPUs
+            return {resource: _first(count) for resource, count in requested_gpus(spec).items()}
+        return dict(json.loads((folder / CLAIMED_GPUS).read_text()))
+    except (FileNotFoundError, ValueError):
+        return {}
+
+
+def _first(count: int) -> list[str]:
+    return [str(number) for number in range(count)]

@@ -1,0 +1,226 @@
+"""Looks at a container from the inside, before any code of the job runs. It opens no file of a dataset.
+
+The agent passes this file's text to the Python of the job's image, so it may import only the standard library. Its
+arguments are the place (machine, slurm or pod), the `Paths` as JSON, and what that place's function takes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import glob
+import hashlib
+import json
+import os
+import re
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+SECONDS = 60
+REFUSED = 2  # the exit code of a client that cannot take part
+SIOCGIFFLAGS = 0x8913
+IFF_UP = 1
+URL_WITH_PASSWORD = re.compile(r"[^/@\s]*:[^/@\s]+@")
+GPU_VARIABLES = ("CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
+WRITABLE_DATA = "the job could change the dataset at {}; mount that read-only, or keep it out of the container"
+AGENT_FOLDER = "the job could read the agent's keys at {}; keep the state directory out of the container's mounts"
+
+
+class Paths(NamedTuple):
+    """Paths in the container. ``data`` has to be read-only, and ``writable`` is meant to be writable. ``state`` is the
+    client's state, if that is three levels below an agent's state directory."""
+
+    data: list[str]
+    writable: list[str]
+    state: str = ""
+
+
+class MountEntry(NamedTuple):
+    """A line of the kernel's mount table. ``origin``: the part of the ``device`` that appears at ``path``."""
+
+    path: Path
+    device: str
+    origin: Path
+    filesystem: str
+    is_writable: bool
+
+
+def read_mounts() -> list[MountEntry]:
+    """Of several mounts at one path, only the last is visible."""
+    mounts = {}
+    for line in os.fsdecode(Path("/proc/self/mountinfo").read_bytes()).rstrip("\n").split("\n"):
+        fields = [re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field) for field in line.split(" ")]
+        device, origin, path, options = fields[2:6]
+        filesystem, source, shared_options = fields[fields.index("-") + 1 :][:3]
+        if filesystem.startswith("nfs"):  # which names the folder in its source
+            origin = source.rpartition(":")[2]
+        is_writable = "ro" not in f"{options},{shared_options}".split(",")
+        mounts[path] = MountEntry(Path(path), device, Path(origin), filesystem, is_writable)
+    return list(mounts.values())
+
+
+def path_through(outer: MountEntry, inner: MountEntry) -> Path | None:
+    """Returns where the files of ``inner`` appear a second time, as a part of ``outer``."""
+    if outer != inner and outer.device == inner.device:
+        with contextlib.suppress(OSError, ValueError):
+            path = outer.path / inner.origin.relative_to(outer.origin)
+            return path if path.samefile(inner.path) else None
+    return None
+
+
+def find_writable_data(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
+    undeclared = [mount for mount in mounts if not is_below(mount.path, paths.writable)]
+    for data in (mount for mount in undeclared if is_below(mount.path, paths.data)):
+        # What the probe cannot reach, the job cannot either.
+        with contextlib.suppress(FileNotFoundError, PermissionError):
+            if not os.statvfs(data.path).f_flag & os.ST_RDONLY:
+                yield data.path
+        # Another mount may show a folder around the data, or a part of them. A cache that the site file declares as
+        # writable may lie around a further volume, but not around the dataset itself.
+        second_paths = [path_through(other, data) for other in (mounts if data.path == Path("/data") else undeclared)]
+        second_paths += [other.path for other in undeclared if path_through(data, other)]
+        yield from (path for path in second_paths if path and os.access(path, os.W_OK))
+
+
+def is_below(path: Path, folders: list[str]) -> bool:
+    return any(path.is_relative_to(os.path.realpath(folder)) for folder in folders)
+
+
+def find_agent_folders(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
+    for state in (mount for mount in mounts if paths.state and mount.path == Path(paths.state).resolve()):
+        for other in mounts:
+            path = path_through(other, state)
+            if path and len(path.relative_to(other.path).parts) >= 3:
+                yield path.parents[2]
+
+
+def read_cgroup_values(mounts: list[MountEntry], controller: str, *files: str) -> Iterator[list[int]]:
+    """Yields the numbers in these files, of this process's cgroup and of those above it. Version 2 has the controller
+    "". A cgroup without a limit has "max" or -1, and is left out."""
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        _, controllers, group = line.split(":", 2)
+        for mount in mounts:
+            if mount.filesystem.startswith("cgroup") and controller in controllers.split(","):
+                own = Path(group).relative_to(mount.origin) if Path(group).is_relative_to(mount.origin) else Path()
+                for folder in (own, *own.parents):
+                    with contextlib.suppress(OSError):
+                        words = " ".join((mount.path / folder / file).read_text() for file in files).split()
+                        if all(word.isdecimal() for word in words):
+                            yield [int(word) for word in words]
+
+
+def read_limits(mounts: list[MountEntry]) -> dict[str, float]:
+    """Without a limit, a container can use what the machine has."""
+    memory = [[os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]]
+    memory += read_cgroup_values(mounts, "", "memory.max")
+    memory += read_cgroup_values(mounts, "memory", "memory.limit_in_bytes")
+    quotas = [[len(os.sched_getaffinity(0)), 1]] if sys.platform == "linux" else []  # type: ignore[attr-defined, unused-ignore]
+    quotas += read_cgroup_values(mounts, "", "cpu.max")
+    quotas += read_cgroup_values(mounts, "cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")
+    return {"memory": min(memory)[0], "cpus": min(quota / period for quota, period in quotas)}
+
+
+def find_interfaces() -> Iterator[str]:
+    """Yields those that are up. Some kernels put idle tunnel devices into every container."""
+    with socket.socket() as unconnected:
+        for _, name in socket.if_nameindex():
+            answer = fcntl.ioctl(unconnected, SIOCGIFFLAGS, struct.pack("40s", name.encode()))
+            if struct.unpack_from("H", answer, 16)[0] & IFF_UP:
+                yield name
+
+
+def digest_value(value: str) -> str:
+    return hashlib.sha256(os.fsencode(value)).hexdigest()
+
+
+def look(paths: Paths) -> dict[str, Any]:
+    """Returns the fields of a `ProbeReport`."""
+    mounts = read_mounts()
+    status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
+    outer_root = 0
+    with contextlib.suppress(FileNotFoundError):  # a kernel without user namespaces
+        id_ranges = [line.split() for line in Path("/proc/self/uid_map").read_text().splitlines()]
+        outer_root = next((int(outside) for inside, outside, _ in id_ranges if inside == "0"), 0)
+    needed_access = {**dict.fromkeys(paths.data, os.R_OK), **dict.fromkeys(paths.writable, os.W_OK)}
+    return {
+        "uid": os.getuid(),
+        "outer_root": outer_root,
+        "capabilities": int(status["CapEff"], 16) | int(status["CapPrm"], 16),
+        "can_gain_privileges": status.get("NoNewPrivs", "").strip() != "1",
+        "mounts": [(repr(str(mount.path))[1:-1], mount.filesystem, mount.is_writable) for mount in mounts],
+        "writable_data": sorted(set(map(str, find_writable_data(mounts, paths)))),
+        "agent_folders": sorted(set(map(str, find_agent_folders(mounts, paths)))),
+        "unusable": [path for path, mode in needed_access.items() if not os.access(path, mode)],
+        "variables": sorted(os.environ),
+        "interfaces": list(find_interfaces()),
+        "gpus": sorted(glob.glob("/dev/nvidia[0-9]*") or glob.glob("/dev/dri/renderD*")),
+        "gpu_choice": {name: os.environ[name] for name in GPU_VARIABLES if name in os.environ},
+        **read_limits(mounts),
+    }
+
+
+def start_on_machine(paths: Paths, runner_socket: str) -> None:
+    """Hands the runner a socket that listens on the container's loopback, for the relay, and then the report. If the
+    runner agrees, it answers with the job's command and variables."""
+    proxies = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
+    for name, value in proxies.items():
+        if not value:  # the runner has emptied it
+            del os.environ[name]
+    listener = socket.create_server(("127.0.0.1", 0))
+    runner = socket.socket(socket.AF_UNIX)
+    runner.connect(runner_socket)
+    socket.send_fds(runner, [b"L"], [listener.fileno()])
+    report = look(paths)
+    report["digests"] = {name: digest_value(value) for name, value in os.environ.items()}
+    report["proxy_passwords"] = [name for name, value in proxies.items() if URL_WITH_PASSWORD.search(value)]
+    runner.sendall(json.dumps(report).encode() + b"\n")
+    answer = runner.makefile("rb").read()
+    if answer:
+        become(*json.loads(answer))
+
+
+def start_on_slurm(paths: Paths, report_file: str, promises: str, *command: str) -> None:
+    """No agent runs on a compute node, so the probe itself refuses. It leaves its report for the agent."""
+    report = look(paths)
+    faults = [*map(WRITABLE_DATA.format, report["writable_data"]), *map(AGENT_FOLDER.format, report["agent_folders"])]
+    rank = os.environ.get("SLURM_PROCID", "0")
+    if faults or rank == "0":
+        unfinished = Path(f"{report_file}.{rank}")
+        unfinished.write_text(json.dumps([json.loads(promises), report]))
+        unfinished.replace(report_file)
+    if faults:
+        refuse(faults[0])
+    become(list(command), {})
+
+
+def check_in_pod(paths: Paths, message_file: str) -> None:
+    writable = sorted(set(map(str, find_writable_data(read_mounts(), paths))))
+    if writable:
+        refuse(WRITABLE_DATA.format(", ".join(writable)))
+    with contextlib.suppress(OSError):
+        Path(message_file).write_text(f"read-only, with every mount below: {', '.join(paths.data)}")
+
+
+def become(command: list[str], variables: dict[str, str]) -> None:
+    signal.alarm(0)
+    os.execvpe(command[0], command, {**os.environ, **variables})  # noqa: S606
+
+
+def refuse(reason: str) -> None:
+    print(f"umbel: the job's code was not started: {reason}", file=sys.stderr)
+    sys.exit(REFUSED)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGALRM, lambda *_: refuse(f"the probe took {SECONDS} s; check the dataset's file systems"))
+    signal.alarm(SECONDS)
+    places: dict[str, Any] = {"machine": start_on_machine, "slurm": start_on_slurm, "pod": check_in_pod}
+    try:
+        places[sys.argv[1]](Paths(*json.loads(sys.argv[2])), *sys.argv[3:])
+    except OSError as error:
+        refuse(f"{error}; check the dataset's file systems, and that the image is one of `umbel build`")

@@ -1,0 +1,93 @@
+"""The latest findings of each dataset, in `confinement/` of the agent's state directory."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import os
+import textwrap
+from pathlib import Path
+
+from pydantic import BaseModel, TypeAdapter
+
+from umbel.common import files
+from umbel_operator.agent.approval_page.parts import printable
+from umbel_operator.agent.confinement.findings import Finding, Promises, judge
+from umbel_operator.agent.confinement.probe_report import MAX_BYTES, ProbeReport
+from umbel_operator.names import short_hash
+
+FOLDER = "confinement"
+SLURM_REPORT = "state/umbel-probe.json"  # in a client's folder, until the agent collects it
+WIDTH = 110
+
+
+class ProbeResult(BaseModel, frozen=True):
+    """The findings of one run of the probe."""
+
+    time: datetime.datetime
+    promises: Promises
+    findings: list[Finding]
+
+    @classmethod
+    def latest(cls, state_dir: Path, dataset: str) -> ProbeResult | None:
+        try:
+            return cls.model_validate_json(_file_of(state_dir, dataset).read_bytes())
+        except (OSError, ValueError):
+            return None
+
+    def keep(self, state_dir: Path) -> None:
+        """Raises OSError."""
+        file = _file_of(state_dir, self.promises.dataset)
+        file.parent.mkdir(mode=0o700, exist_ok=True)
+        files.write_private(file, self.model_dump_json(indent=1).encode())
+
+    def messages(self, *verdicts: str) -> list[str]:
+        return [printable(f"{topic}: {text}") for topic, verdict, text in self.findings if verdict in verdicts]
+
+    @property
+    def title(self) -> str:
+        dataset = f"dataset {self.promises.dataset}" if self.promises.dataset else "no dataset"
+        return f"A container with {dataset}, as seen from inside on {self.time:%Y-%m-%d at %H:%M} UTC"
+
+    def table(self) -> str:
+        lines = [self.title]
+        started_with = [("engine", "", self.promises.engine), ("image", "", self.promises.image)]
+        for topic, verdict, text in (*started_with, *self.findings):
+            start = f"  {topic:<19}{verdict:<9}"
+            wrapped = textwrap.wrap(text, WIDTH - len(start), break_long_words=False, break_on_hyphens=False)
+            lines.append(start + f"\n{' ' * len(start)}".join(wrapped))
+        return printable("\n".join(lines))
+
+
+def forget_result(state_dir: Path, dataset: str) -> None:
+    """Keeps a good result from passing for the latest, after a probe that has failed."""
+    _file_of(state_dir, dataset).unlink(missing_ok=True)
+
+
+def state_directory_of(folder: Path) -> Path | None:
+    """Returns the agent's state directory around the folder of a client, a trial or a check."""
+    return folder.parents[1] if folder.parent.name in ("clients", "trials", FOLDER) else None
+
+
+def collect_from_slurm(folder: Path) -> list[str]:
+    """Keeps the report that a batch job has left in its folder, if any. Returns what the administrator should hear."""
+    file = folder / SLURM_REPORT
+    try:
+        # The job's code can put a link or a pipe there.
+        with open(file, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)) as left:
+            text = left.read(MAX_BYTES) or b""
+            time = datetime.datetime.fromtimestamp(os.fstat(left.fileno()).st_mtime, datetime.UTC)
+        file.unlink()
+        promises, report = TypeAdapter(tuple[Promises, ProbeReport]).validate_json(text)
+    except OSError:
+        return []
+    except (ValueError, OverflowError):
+        return ["the probe's report is not understood; check that the image is one of `umbel build`"]
+    result = ProbeResult(time=time, promises=promises, findings=judge(report, promises))
+    with contextlib.suppress(OSError):  # a full disk must not keep the agent from stopping clients
+        result.keep(folder.parents[1])
+    return result.messages("REFUSED", "FAULT", "warning")
+
+
+def _file_of(state_dir: Path, dataset: str) -> Path:
+    return state_dir.expanduser() / FOLDER / f"{short_hash(dataset)}.json"
