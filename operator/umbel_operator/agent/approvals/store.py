@@ -76,6 +76,11 @@ class FolderStore:
                 yield
             await asyncio.sleep(LOOK_SECONDS)
 
+    async def delete(self) -> None:
+        with self._locked():
+            for name in DOCUMENTS:
+                (self._folder / name).unlink(missing_ok=True)
+
     def _write(self, name: str, text: str) -> None:
         with as_owner(self._folder.parent):
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -175,10 +180,11 @@ class ConfigMapStore:
 
     async def delete(self) -> None:
         """Deletes the agent's ConfigMaps, and those of earlier releases if no other agent may still read them."""
-        found = await _texts(self._api, self._namespace, self._silo)
+        existing = set(await _texts(self._api, self._namespace, self._silo))
         own = {self._name(name) for name in DOCUMENTS}
         shared = {self._shared(name) for name in DOCUMENTS}
-        for name in found.keys() & (own if found.keys() - own - shared else own | shared):
+        is_last_agent = existing <= own | shared
+        for name in existing if is_last_agent else existing & own:
             await self._api.delete(kube.CONFIG_MAP, name, self._namespace)
 
     def _shared(self, document: str) -> str:

@@ -208,7 +208,7 @@ def check_in_pod(paths: Paths, message_file: str) -> None:
 
 def become(command: list[str], variables: dict[str, str]) -> None:
     signal.alarm(0)
-    os.execvpe(command[0], command, {**os.environ, **variables})  # noqa: S606
+    os.execvpe(command[0], command, {**os.environ, **variables})
 
 
 def refuse(reason: str) -> None:

@@ -1,4 +1,4 @@
-"""Checks what containers on the agent's machine need: an engine that works, and files that their user can read."""
+"""Checks that the user of containers on the agent's machine can read the datasets. That needs no image."""
 
 from __future__ import annotations
 
@@ -16,20 +16,13 @@ ACL = "system.posix_acl_access"
 
 
 def check_containers(site: SiteFile) -> list[tuple[str, str]]:
-    """Returns what was checked, each with its fault or ""."""
+    """Returns what was checked, each with its fault or "". The check of confinement reports an engine that fails."""
     assert site.container is not None
-    program = site.container.program
     try:
-        abilities = engine.ask_abilities(program)
-    except engine.EngineError as error:
-        return [(engine.FIELD, str(error).removeprefix(f"{engine.FIELD}: "))]
-    unlimited = " or ".join(name for name in engine.LIMITS if name not in abilities.limits)
-    remark = f" ({program} cannot limit {unlimited} for this user)" if unlimited else ""
-    if abilities.kind == "apptainer":
-        remark = " (a client's log says whether Apptainer can limit its cpu and memory)"
-    if site.container.options:
-        remark += " (not checked: options and GPUs, which `umbel agent try` uses)"
-    looks = [(engine.FIELD + remark, "")]
+        abilities = engine.ask_abilities(site.container.program)
+    except engine.EngineError:
+        return []
+    looks = []
     for name, dataset in site.datasets.items():
         if dataset.path or dataset.volumes or dataset.secret_env:
             looks.append((f"the files of dataset {name}", dataset_fault(dataset, abilities)))

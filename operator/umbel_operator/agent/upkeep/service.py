@@ -43,7 +43,10 @@ WantedBy=default.target
 
 def script(command: Sequence[str], environment: Mapping[str, str]) -> str:
     """Returns the script that the line in the crontab starts, because cron limits the length of a line."""
-    exports = [f"export {name}={shlex.quote(environment[name])}\n" for name in KEPT if environment.get(name)]
+    names = [name for name in KEPT if environment.get(name)]
+    if environment.get("XDG_RUNTIME_DIR", "").startswith("/run/user/"):  # which is removed at logout
+        names.remove("XDG_RUNTIME_DIR")
+    exports = [f"export {name}={shlex.quote(environment[name])}\n" for name in names]
     return f"#!/bin/sh\n{''.join(exports)}exec {shlex.join(command)}\n"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 import yaml
 
@@ -21,8 +21,10 @@ from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.backends.selection import local_backend
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.join.decisions import JoinError
-from umbel_operator.agent.join.store import SecretStore
+from umbel_operator.agent.join.hub_access import noted_hub_file
+from umbel_operator.agent.join.store import FileStore, SecretStore
 from umbel_operator.agent.outlet import listener
+from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.trials.folders import remove_abandoned
 from umbel_operator.scaling import scale_down
@@ -119,6 +121,22 @@ async def remove_local_clients(
     remove_abandoned(directory.path)
     await _record_gone(first, record, say)
     say(f"{len(first)} clients removed")
+
+
+def describe_remains(directory: StateDirectory, site: SiteFile) -> Iterator[str]:
+    """Yields what stays on a machine after its agent was uninstalled. Raises OSError."""
+    yield f"the audit record, in {RecordFolder(directory.path).where}"
+    yield f"the ledger of spent privacy, in {PrivacyFolder(directory.path).where}"
+    if directory.all():
+        yield f"the retained state of jobs, in {directory.path / 'clients'}"
+    if site.container is not None:
+        yield f"the images that {site.container.program} has pulled"
+    for trial in directory.running_trials():
+        yield f"{trial}, which runs until you end its `umbel agent try`"
+    access = noted_hub_file(directory.path) or FileStore(directory.path).path
+    yield f"the membership; to end it, have the hub run `umbel silo remove {site.silo}`, and delete {access}"
+    if site.policy.approval == "Auto":
+        yield "the site file, whose `approval: Auto` runs jobs again if somebody starts an agent with it"
 
 
 async def _remove_once(backend: Backend, names: Iterable[str], site: SiteFile, record: AuditRecord) -> None:

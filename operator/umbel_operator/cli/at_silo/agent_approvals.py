@@ -24,6 +24,7 @@ from umbel_operator.cli.at_silo.agent_audit import record_store, refuse_if_damag
 from umbel_operator.cli.at_silo.agent_privacy import read_grants
 from umbel_operator.cli.at_silo.agent_series import SeriesOptions, approve_series, series_lines
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.confirm_stop import confirm_stop
 from umbel_operator.cli.at_silo.stored_approvals import (
     BUSY,
     TRIES,
@@ -35,6 +36,8 @@ from umbel_operator.cli.at_silo.stored_approvals import (
     with_stores,
 )
 from umbel_operator.cli.table import show
+
+SUBMITTED_AGAIN = "It was changed or submitted again after its denial, and stays denied unless you approve it."
 
 
 @click.command("pending")
@@ -49,6 +52,7 @@ def pending(everything: bool, **where: Any) -> None:
         (request, stored, status)
         for request, stored in known
         if (status := approval_state(request, stored.answers_for(request, state.site))) in ("Waiting", "Changed")
+        or _changed_since_denial(request, stored)
         or everything
     ]
     rows = [[request.name, request.namespace, request.job, request.dataset, status] for request, _, status in shown]
@@ -57,6 +61,7 @@ def pending(everything: bool, **where: Any) -> None:
         click.echo(f"\nThis silo does not run the image, but the code in: {', '.join(state.site.local_code)}")
     for request, stored, _ in shown:
         of_site = [
+            *([SUBMITTED_AGAIN] if _changed_since_denial(request, stored) else ()),
             *series_lines(request, stored, state),
             *spending_lines(request, state),
             *_mapping_lines(request, state),
@@ -114,10 +119,20 @@ def approve(
 @click.command("deny")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("--note", default="", help="Your reason. It stays in the silo.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="How long to wait for the clients' end. Default: two minutes more than the site file gives a client to stop.",
+)
 @silo_options
-def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
-    """Refuse requests, or withdraw approvals. Running clients are stopped."""
-    _answer(names, "Denied", note, AgentState.of(**where))
+def deny(names: tuple[str, ...], note: str, timeout: float | None, **where: Any) -> int:
+    """Refuse requests, or withdraw approvals.
+
+    It returns when their clients have ended, also if no agent runs. Otherwise it fails, and says what still runs.
+    """
+    state = AgentState.of(**where)
+    return confirm_stop(_answer(names, "Denied", note, state), state, timeout)
 
 
 def spending_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
@@ -140,7 +155,10 @@ def _mapping_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
     return [f"This silo maps the column {line}." for line in dataset.table.mappings()]
 
 
-def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None) -> None:
+def _answer(
+    names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None
+) -> list[ApprovalRequest]:
+    """Stores the answers, and returns the requests that they are for."""
     by = user_name()
     moment = now()
 
@@ -164,9 +182,17 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentSta
             answers = answered(answers, known, request.name, verdict, by, moment, note)
         return await stored.store.write_answers(answers_text(answers), stored.documents.answers)
 
-    for request in with_stores(work, state):
+    requests = with_stores(work, state)
+    for request in requests:
         what = f"{request.namespace}/{request.job}, {request.image}, {request.code}, {request.amounts()}"
         click.echo(f"{verdict.lower()} {request.name}: {what}")
+    return requests
+
+
+def _changed_since_denial(request: ApprovalRequest, stored: StoredApprovals) -> bool:
+    """A job that is submitted again stays denied, but the administrator has not seen it yet."""
+    answer = stored.answers.get(request.name)
+    return answer is not None and answer.verdict == "Denied" and answer.fingerprint != request.fingerprint
 
 
 def _asked_for(request: ApprovalRequest) -> list[str]:

@@ -23,6 +23,7 @@ from umbel_operator.agent.upkeep import check
 from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
 from umbel_operator.cli.at_silo.agent_upkeep import KUBECONFIG, NAMESPACE, with_cluster
+from umbel_operator.cli.at_silo.confinement_tables import show_confinement
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube.kubeconfig import in_pod
 from umbel_operator.tunnel import password_guard
@@ -36,7 +37,12 @@ AGENTS = "app.kubernetes.io/name=umbel-agent"
 @click.option(
     "--backend",
     type=click.Choice(get_args(BackendName)),
-    help="Backend to check the site file for. Default: any.",
+    help="Backend to check the site file for. Default: the one that it has a section for, or kubernetes.",
+)
+@click.option(
+    "--image",
+    metavar="IMAGE",
+    help="On one machine: the image in which confinement is tried. Default: an allowed image that is present.",
 )
 @STATE_DIR
 @click.option(
@@ -64,6 +70,7 @@ AGENTS = "app.kubernetes.io/name=umbel-agent"
 def check_command(
     site_file: Path | None,
     backend: BackendName | None,
+    image: str | None,
     state_dir: Path | None,
     hub: Path | None,
     hub_secret: str,
@@ -77,8 +84,9 @@ def check_command(
     """Check a site file, and whether its silo can work.
 
     It tries the connection to the hub step by step, with this shell's proxy settings. It also checks the datasets, and
-    whether the hub hears the agent. With --site alone, and no agent on this machine, it checks only that file,
-    and its container engine.
+    whether the hub hears the agent. With --site alone, and no agent on this machine, it checks only that file.
+
+    For containers on this machine, it starts one for each dataset, and prints what a job could really do in it.
     """
     if join is not None:
         return asyncio.run(_check_invitation(join, state_dir))
@@ -93,7 +101,9 @@ def check_command(
         site_file = found.site_file
         state_dir = found.state_dir
         namespace = found.namespace
-        backend = backend_of(site, backend)
+    backend = backend_of(site, backend)
+    if image is not None and site.container is None:
+        raise CliError("--image: needs process.container in the site file; elsewhere, use `umbel agent try`")
     _describe(site, site_file, backend)
     folder = (state_dir or default_directory(site.silo)).expanduser()
     agent = check.CheckedAgent(site, folder, hub or noted_hub_file(folder), has_run=os.path.exists(folder / SITE_NOTE))
@@ -113,11 +123,10 @@ def check_command(
 
     if volumes or hub_secret or forbidden or namespace or kubeconfig or context:
         if (site.process or site.slurm) and not (volumes or hub_secret):
-            check_options(
-                backend_of(site, backend), {"--namespace": namespace, "--kubeconfig": kubeconfig, "--context": context}
-            )
+            check_options(backend, {"--namespace": namespace, "--kubeconfig": kubeconfig, "--context": context})
         return with_cluster(kubeconfig, context, in_cluster, as_kubectl=as_kubectl)
-    return asyncio.run(_check(agent, [agent])) if known_here else _check_without_agent(site, folder)
+    code = asyncio.run(_check(agent, [agent])) if known_here else _check_without_agent(site, folder)
+    return max(code, show_confinement(site, folder, image))
 
 
 def _place_in_cluster(
@@ -143,7 +152,8 @@ async def _check_installed(silo: kube.Kube, agent: check.CheckedAgent) -> int:
 
 def _check_without_agent(site: SiteFile, folder: Path) -> int:
     """Checks what can be known before an agent has joined or run in ``folder``. Returns the exit code."""
-    if click.get_current_context().get_parameter_source("state_dir") is ParameterSource.COMMANDLINE:
+    context = click.get_current_context()
+    if context.get_parameter_source("state_dir") is ParameterSource.COMMANDLINE and not context.params["image"]:
         raise CliError(f"--state-dir {folder}: no agent has joined or run there; to check only the file, leave it out")
     if site.container is not None:  # so that the engine and the datasets can be set up before the silo joins
         code = _show(check_containers(site))
@@ -205,10 +215,10 @@ async def _check_invitation(path: Path, state_dir: Path | None) -> int:
     return code
 
 
-def _describe(site: SiteFile, site_file: Path | None, backend: BackendName | None) -> None:
+def _describe(site: SiteFile, site_file: Path | None, backend: BackendName) -> None:
     counts = f"datasets: {len(site.datasets)}, allowed image patterns: {len(site.policy.images)}"
     click.echo(f"{site_file or 'its site file'}: silo {site.silo}, {counts}")
-    if site_file is not None and backend in (None, "kubernetes"):
+    if site_file is not None and backend == "kubernetes":
         warn_of_changes(site_file)
     choices = open_choices(site)
     click.echo("it leaves to the hub:" if choices else "it leaves nothing to the hub")

@@ -11,10 +11,11 @@ from typing import Any
 
 import click
 
+from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.approvals.answers import approval_state
-from umbel_operator.agent.approvals.counting import today
+from umbel_operator.agent.approvals.counting import covering, today
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.approvals.series import (
     JobSeries,
@@ -28,7 +29,16 @@ from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
 from umbel_operator.agent.audit import chain, entries, writer
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
-from umbel_operator.cli.at_silo.stored_approvals import BUSY, TRIES, StoredApprovals, chosen, now, with_stores
+from umbel_operator.cli.at_silo.confirm_stop import confirm_stop
+from umbel_operator.cli.at_silo.stored_approvals import (
+    BUSY,
+    TRIES,
+    StoredApprovals,
+    chosen,
+    now,
+    stored_requests,
+    with_stores,
+)
 from umbel_operator.cli.table import show
 
 
@@ -87,7 +97,7 @@ def approve_series(name: str, digest: str | None, options: SeriesOptions, state:
     help="Withdraw a series. Its running clients are stopped, and its jobs wait for your approval.",
 )
 @silo_options
-def series_command(revoke: str, **where: Any) -> None:
+def series_command(revoke: str, **where: Any) -> int:
     """List the series of jobs that you have approved with `approve --jobs` or `--until`, or revoke one."""
     state = AgentState.of(**where)
 
@@ -98,6 +108,8 @@ def series_command(revoke: str, **where: Any) -> None:
                 await _change(store, lambda known: [other for other in known if other.name != revoke])
         return [series for _, series in found]
 
+    # The agent takes the series' name off its jobs as soon as it is revoked.
+    members = [request for request, _ in stored_requests(state) if request.series == revoke] if revoke else []
     known = with_stores(work, state)
     if not revoke:
         _list(known, state.run(_recorded) if known else [])
@@ -106,6 +118,20 @@ def series_command(revoke: str, **where: Any) -> None:
     else:
         click.echo(f"revoked {revoke}")
         _record_revocation(next(series for series in known if series.name == revoke), state)
+    return _stop_unapproved(members, state) if members else exit_codes.DONE
+
+
+def _stop_unapproved(members: Sequence[ApprovalRequest], state: AgentState) -> int:
+    """Returns the exit code. A job with an approval of its own runs on, and so may one that another series covers."""
+    names = {request.name for request in members}
+    unapproved = []
+    for request, stored in stored_requests(state):
+        if request.name in names and approval_state(request, stored.answers) != "Approved":
+            if any(covering(request, stored.answers, stored.series, state.site)):
+                click.echo(f"another series may approve {request.name}; to stop it, use `umbel agent deny`", err=True)
+            else:
+                unapproved.append(request)
+    return confirm_stop(unapproved, state) if unapproved else exit_codes.DONE
 
 
 def _record_revocation(series: JobSeries, state: AgentState) -> None:

@@ -16,7 +16,7 @@ from umbel.cli.options import OUT
 from umbel.errors import CliError
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.settings import site
-from umbel_operator.agent.upkeep import service
+from umbel_operator.agent.upkeep import installed_service, service
 from umbel_operator.cli.at_silo.agent_state import backend_of, site_to_run
 from umbel_operator.cli.output import is_special, writing
 
@@ -56,18 +56,22 @@ def command(run: click.Command) -> click.Command:
 
 
 def _for_systemd(words: list[str], silo: str, output: Path | None) -> None:
-    name = f"umbel-agent-{silo}"
-    units = Path(os.environ.get("XDG_CONFIG_HOME") or "~/.config").expanduser() / "systemd/user"
-    say = _write(output or units / f"{name}.service", service.unit(silo, words, _environment()), 0o600)
+    unit = installed_service.unit_file(silo)
+    name = unit.stem
+    say = _write(output or unit, service.unit(silo, words, _environment()), 0o600)
     say("to start it, now and whenever this machine starts:")
     for line in ("loginctl enable-linger", "systemctl --user daemon-reload", f"systemctl --user enable --now {name}"):
         say(f"  {line}")
     say(f"if it runs already, also: systemctl --user restart {name}")
     say(f"its log: journalctl --user --unit {name}")
+    new_groups = ", ".join(map(str, sorted(installed_service.groups_that_systemd_lacks())))
+    if new_groups:
+        remedy = f"reboot, or have root run: systemctl restart user@{os.getuid()}"
+        say(f"warning: systemd has not seen your new groups ({new_groups}), so the agent will lack them; {remedy}")
 
 
 def _for_cron(words: list[str], folder: Path, output: Path | None) -> None:
-    path = (output or folder / "agent.sh").absolute()
+    path = (output or folder / installed_service.CRON_SCRIPT).absolute()
     say = _write(path, service.script(words, _environment()), 0o700)
     log = folder / "agent.log"
     say("to start it within five minutes, and whenever it does not run, add this line by `crontab -e`:")

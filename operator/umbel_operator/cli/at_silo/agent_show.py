@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.cli.at_silo.agent_approvals import spending_lines
 from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.confinement_tables import latest_confinement
 from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_if_selected, request_in
 from umbel_operator.cli.at_silo.stored_approvals import named, stored_requests
 
@@ -54,6 +55,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
         raise CliError(f"{job}: its terms are not understood, so the agent refuses it: {error!r}") from None
     spending = " ".join(spending_lines(request, state))
     described = JobAtSilo(request, terms, state.site, status, spending, manifest is None, refusal, state.found)
+    described = replace(described, probed=latest_confinement(state, request, exists=manifest is None))
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
     summary = JobSummary(title, today, warnings(request), sections(described))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -12,11 +13,13 @@ import click
 
 from umbel.errors import CliError
 from umbel_operator import kube
+from umbel_operator.agent.approvals.store import FolderStore
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.container.engine import EngineError
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
 from umbel_operator.agent.settings.site import load
 from umbel_operator.agent.upkeep import uninstall
+from umbel_operator.agent.upkeep.installed_service import remove_service, service_files
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, AgentState, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
@@ -65,10 +68,10 @@ def uninstall_command(
     context: str | None,
     namespace: str,
 ) -> None:
-    """Remove the agent's clients and their keys. Their state stays if the site file retains it.
+    """Remove the agent's clients, their keys and all approvals. The clients' state stays if the site file retains it.
 
-    In a cluster, it stops the agent first, and the chart runs it before it is uninstalled. Elsewhere, stop the agent
-    yourself.
+    In a cluster, it stops the agent first, and the chart runs it before it is uninstalled. Elsewhere, it stops and
+    removes the agent's service, and lists what stays. If systemd does not run the agent, stop it first.
     """
     if not (deployment and pods):
         state = AgentState.of(site_file, None, state_dir, kubeconfig, namespace, context)
@@ -105,12 +108,23 @@ def uninstall_command(
 
 
 async def _uninstall_from_machine(state: AgentState, end: float) -> None:
-    if not (state.folder.expanduser() / "clients").is_dir():
-        raise CliError(f"--state-dir {state.folder}: no agent has run there; name the agent's state directory")
     directory = StateDirectory(state.folder)
+    silo = state.site.silo
+    if not ((directory.path / "clients").is_dir() or service_files(silo, directory.path)):
+        raise CliError(f"--state-dir {state.folder}: no agent has run there; name the agent's state directory")
+    # Another user's engine or queue would not show the clients, which would then count as ended.
+    needs_owner = state.site.container is not None or state.site.slurm is not None
+    if needs_owner and directory.path.exists() and directory.path.stat().st_uid != os.geteuid():
+        raise CliError(f"{directory.path}: belongs to another user; run this command as the agent's user")
     try:
+        for message in remove_service(silo, directory.path):
+            click.echo(message, err=True)
         directory.hold()
+        # The approvals go first, so that nothing starts again even if this command is interrupted.
+        await FolderStore(directory.path).delete()
         await uninstall.remove_local_clients(directory, state.site, end, click.echo)
+        remains = uninstall.describe_remains(directory, state.site)
+        click.echo("\n  ".join(["all approvals are removed. These stay:", *remains]))
     except DirectoryError:
         raise CliError(f"{state.folder}: its agent runs, and would start its clients again; stop it first") from None
     except (BackendError, EngineError, OSError) as error:

@@ -11,7 +11,7 @@ from typing import TypeVar
 import click
 
 from umbel.errors import CliError
-from umbel_operator.agent.approvals.answers import Answers, read_answers
+from umbel_operator.agent.approvals.answers import Answers, approval_state, read_answers
 from umbel_operator.agent.approvals.counting import covering
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
 from umbel_operator.agent.approvals.series import JobSeries, read_series
@@ -102,6 +102,8 @@ def chosen(
         raise CliError(f"{name}: has another digest; `umbel agent show` says what it asks for now")
     if digest is None and ShownRequests(state.folder).changed(request, name):
         words = "was changed after `umbel agent pending` had shown it; look again, and approve what you see"
+        if approval_state(request, stored.answers) == "Denied":
+            words += ". `umbel agent pending --all` lists denied jobs too"
         raise CliError(f"{name}: {words}")
     return stored, request
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
@@ -50,19 +51,23 @@ class RunBundle(BaseModel, frozen=True):
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Raises CliError, also for a file of another version of Umbel, which may have other fields."""
+        """Raises CliError, also for a file of a later Umbel. That of an earlier one outlives an upgrade."""
         remedy = "copy the file that `umbel run --remote` has written"
         own = metadata.version("umbel")
         try:
             content = json.loads(path.read_bytes())
             version = content["terms"]["version"]
-            if version == own:
+            if _release(version) <= _release(own):
                 return cls.model_validate(content)
         except OSError as error:
             raise CliError(f"{path}: {error.strerror}; {remedy}") from None
         except (ValueError, LookupError, TypeError):
             raise CliError(f"{path}: is not the bundle of a run; {remedy}") from None
         raise CliError(f"{path}: the run has Umbel {version}, and this machine has {own}; install {version} here")
+
+
+def _release(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
 def changed_files(folder: Path, digests: Mapping[str, str]) -> list[str]:

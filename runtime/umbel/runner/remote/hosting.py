@@ -132,7 +132,9 @@ def _still_hold(file: Path, now: SiloTerms, source: Path) -> bool:
         earlier = SiloTerms.model_validate_json(file.read_bytes())
     except ValueError:  # of another version
         return False
-    return earlier == now.model_copy(update={"code": earlier.code}) and not changed_files(source, earlier.code)
+    # An upgrade changes nothing that a silo has agreed to.
+    comparable = now.model_copy(update={"code": earlier.code, "version": earlier.version})
+    return earlier == comparable and not changed_files(source, earlier.code)
 
 
 def _terms(run: RunDirectory, job: FederatedJob, name: str, code: dict[str, str]) -> SiloTerms:

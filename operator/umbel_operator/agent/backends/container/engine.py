@@ -152,7 +152,12 @@ def _call(program: str, *arguments: str, check: bool = True) -> str:
     """Returns the output. Raises EngineError."""
     try:
         done = subprocess.run(
-            [program, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=ANSWER_SECONDS, env=command_line.engine_environment(os.environ)
+            [program, *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=ANSWER_SECONDS,
+            env=command_line.engine_environment(os.environ),
         )
     except subprocess.TimeoutExpired:
         raise _refusal(program, f"no answer in {ANSWER_SECONDS:g} s") from None

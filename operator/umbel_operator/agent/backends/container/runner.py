@@ -28,7 +28,15 @@ from umbel_operator.agent.backends.container import command_line, engine, gpus, 
 from umbel_operator.agent.backends.container.command_line import Abilities, Gpus, User
 from umbel_operator.agent.backends.container.engine_process import EngineProcess
 from umbel_operator.agent.backends.container.relay import Relay
-from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, NOT_PULLED, NOT_STARTED, RELAY, STARTED, ContainerSpec, Mount
+from umbel_operator.agent.backends.container.spec import (
+    AWAITED_GPUS,
+    NOT_PULLED,
+    NOT_STARTED,
+    RELAY,
+    STARTED,
+    ContainerSpec,
+    Mount,
+)
 from umbel_operator.agent.backends.local.directory import STATE, write
 from umbel_operator.agent.confinement import findings, probe
 from umbel_operator.agent.confinement.probe_report import MAX_BYTES, ProbeReport, probe_command
@@ -222,9 +230,13 @@ class Runner:
     def _judge(self, report: ProbeReport, promises: findings.Promises, environment: Mapping[str, str]) -> ProbeResult:
         leaked = findings.find_leaked_variables(report, os.environ, self._spec.options)
         # The job gets its own variables only after this, and they belong into the table too.
-        gpu_choice = report.gpu_choice | {name: environment[name] for name in probe.GPU_VARIABLES if name in environment}
+        gpu_choice = report.gpu_choice | {
+            name: environment[name] for name in probe.GPU_VARIABLES if name in environment
+        }
         names = sorted({*report.variables, *environment})
-        rows = findings.judge(report.model_copy(update={"variables": names, "gpu_choice": gpu_choice}), promises, leaked)
+        rows = findings.judge(
+            report.model_copy(update={"variables": names, "gpu_choice": gpu_choice}), promises, leaked
+        )
         result = ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=rows)
         if self._state_dir is not None and promises.dataset:
             result.keep(self._state_dir)

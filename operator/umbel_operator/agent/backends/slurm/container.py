@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from umbel_operator.agent.backends.container.mounts import dataset_mounts, inner_mounts
-from umbel_operator.agent.confinement.probe import Paths
 from umbel_operator.agent.backends.local.directory import STATE, TLS, TMP
+from umbel_operator.agent.confinement.probe import Paths
 from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_in_container
 from umbel_operator.agent.settings.slurm import SlurmSettings
 

@@ -13,12 +13,12 @@ from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import Allocation, allocation
 from umbel_operator.agent.backends.container.command_line import APPTAINER_MOUNTS
 from umbel_operator.agent.backends.local import client_command
-from umbel_operator.agent.confinement.findings import Promises
-from umbel_operator.agent.confinement.probe_report import probe_command
-from umbel_operator.agent.confinement.probe_result import SLURM_REPORT
 from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
+from umbel_operator.agent.confinement.findings import Promises
+from umbel_operator.agent.confinement.probe_report import probe_command
+from umbel_operator.agent.confinement.probe_result import SLURM_REPORT
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.settings.site import SiteFile

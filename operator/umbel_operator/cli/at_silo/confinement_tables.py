@@ -1,0 +1,89 @@
+"""What the probe has found, for ``umbel agent check`` and ``umbel agent show``."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from umbel.errors import CliError
+from umbel_operator import kube
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.backends.container import engine
+from umbel_operator.agent.confinement.findings import Finding
+from umbel_operator.agent.confinement.in_pod import probe_end
+from umbel_operator.agent.confinement.probe_result import ProbeResult
+from umbel_operator.agent.federatedclient import JOB_UID, SILO
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.upkeep.confinement import NO_DATASET, find_allowed_image, gpus_to_try, probe_container
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace
+
+FAILURES = (engine.EngineError, CliError, OSError)
+
+
+def show_confinement(site: SiteFile, state_dir: Path, image: str | None) -> int:
+    """Prints a table for each dataset of a silo with containers outside a cluster. Returns the exit code."""
+    if site.slurm is not None and site.slurm.container is not None:
+        for result in filter(None, (ProbeResult.latest(state_dir, dataset) for dataset in site.datasets)):
+            click.echo(f"\n{result.table()}\n")
+        click.echo("confinement was not tried now: each batch job does that, also that of `umbel agent try`")
+    if site.container is None:
+        return 0
+    try:
+        engine.ask_abilities(site.container.program)
+        if state_dir.exists() and state_dir.stat().st_uid != os.geteuid():
+            code, verdict = int(bool(image)), f"confinement was not tried; run this command as the owner of {state_dir}"
+        elif image := image or find_allowed_image(site):
+            code, verdict = _probe_all(site, state_dir, image)
+        else:
+            code, verdict = 0, "confinement was not tried, since no allowed image is on this machine; give --image"
+    except FAILURES as error:
+        code, verdict = 1, str(error).removeprefix(f"{engine.FIELD}: ")
+    click.echo(f"{engine.FIELD}: {verdict}")
+    return code
+
+
+def _probe_all(site: SiteFile, state_dir: Path, image: str) -> tuple[int, str]:
+    """Returns the exit code and the verdict. The first container that does not start ends the check."""
+    findings: list[Finding] = []
+    for dataset in site.datasets or [NO_DATASET]:
+        result = probe_container(site, state_dir, image, dataset)
+        click.echo(f"\n{result.table()}")
+        findings += result.findings
+    for gpu, is_offered in gpus_to_try(site).items():
+        click.echo(f"\nWith one {gpu}:")
+        try:
+            result = probe_container(site, state_dir, image, NO_DATASET, gpu)
+        except FAILURES as error:
+            click.echo(f"  {error}")
+            findings.append(Finding("GPUs", "FAULT" if is_offered else "warning", str(error)))
+        else:
+            click.echo(result.table())
+            findings += result.findings
+    faults = [topic for topic, verdict, _ in findings if verdict in ("REFUSED", "FAULT")]
+    warnings = [topic for topic, verdict, _ in findings if verdict == "warning"]
+    click.echo()
+    if faults:
+        return 1, f"jobs would be refused or fail; see above for: {', '.join(dict.fromkeys(faults))}"
+    return 0, f"jobs can run, with warnings about: {', '.join(dict.fromkeys(warnings))}" if warnings else "good"
+
+
+def latest_confinement(state: AgentState, request: ApprovalRequest, *, exists: bool) -> str:
+    """Returns what the probe has last seen of the request's dataset; "" if that is not known. In a cluster, only the
+    pod of a job that ``exists`` has it."""
+    settings = state.site.process or state.site.slurm
+    if settings is not None:
+        result = ProbeResult.latest(state.folder, request.dataset)
+        return result.table() if result and settings.container else ""
+
+    async def read_pods(silo: str, place: Path | SiloNamespace) -> str:
+        assert isinstance(place, SiloNamespace)
+        pods = await place.api.list(kube.POD, place.name, selector=f"{SILO}={silo},{JOB_UID}={request.uid}")
+        ends = (probe_end(pod.get("status") or {}) for pod in pods)
+        return max((f"{end.get('finishedAt')}: {end['message']}" for end in ends if "message" in end), default="")
+
+    try:
+        return state.run(read_pods) if exists else ""
+    except CliError:  # whoever only approves jobs may not list pods
+        return ""

@@ -1,0 +1,56 @@
+"""Makes a command that withdraws approvals return only when their clients have ended."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from http import HTTPStatus
+from pathlib import Path
+
+import click
+
+from umbel.common import exit_codes
+from umbel.errors import CliError
+from umbel_operator import kube
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.upkeep import stopping
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace
+
+NOT_CONFIRMED = (
+    "the stop cannot be confirmed, since you may not list pods and Deployments. The agent stops the client; "
+    "if the agent is down, the client runs on until the cluster's administrator runs `umbel agent deny`"
+)
+
+
+def confirm_stop(requests: Sequence[ApprovalRequest], state: AgentState, timeout: float | None = None) -> int:
+    """Returns the exit code."""
+    names = [request.name for request in requests]
+    deadline = time.monotonic() + (stopping.usual_timeout(state.site) if timeout is None else timeout)
+
+    async def stop(_: str, place: Path | SiloNamespace) -> list[str] | None:
+        """Returns None if this user may not look."""
+        if isinstance(place, Path):
+            return await stopping.stop_local_clients(place, state.site, names, deadline)
+        try:
+            return await stopping.stop_pods(*place, state.site, requests, deadline)
+        except kube.ApiError as error:
+            if error.status != HTTPStatus.FORBIDDEN:
+                raise
+            return None
+
+    try:
+        still_running = state.run(stop)
+    except (BackendError, CliError) as error:
+        still_running = [f"possibly the client of {', '.join(names)} ({error})"]
+    if still_running is None:
+        click.echo(f"umbel: your answer is recorded, but {NOT_CONFIRMED}", err=True)
+    elif still_running:
+        remedy = "run `umbel agent deny` again, after ending an agent that hangs"
+        click.echo(
+            f"umbel: your answer is recorded, but this still runs: {'; '.join(still_running)}; {remedy}", err=True
+        )
+        return exit_codes.FAILED
+    else:
+        click.echo(f"no client of {', '.join(names)} runs now", err=True)
+    return exit_codes.DONE
