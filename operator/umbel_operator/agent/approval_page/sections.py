@@ -28,7 +28,7 @@ class JobAtSilo:
     """A request as one silo sees it. ``terms``: None for a job without any. ``status``: where the request stands.
     ``spending``: what it takes from the dataset's budget, if it has one. ``exists``: False if the request was made from
     a manifest. ``refusal``: the rule by which the silo refuses it. ``installed``: the site file is the agent's own,
-    with what its chart has added."""
+    with what its chart has added. ``probed``: what the probe has last seen in a container with this dataset."""
 
     request: ApprovalRequest
     terms: JobTerms | None
@@ -38,6 +38,7 @@ class JobAtSilo:
     exists: bool = True
     refusal: str = ""
     installed: bool = False
+    probed: str = ""
 
 
 def sections(job: JobAtSilo) -> list[Section]:
@@ -164,6 +165,11 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
     yield _network(job.site, dataset, installed=job.installed)
+    if job.probed:
+        words = "Umbel has looked from inside a container. That finds mistakes of the site, and not a malicious image."
+        yield Statement("Last check", words, job.probed)
+    elif job.site.container is not None:
+        yield Statement("Last check", "This has not been confirmed on the machine. `umbel agent check` tries it.")
 
 
 def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statement:

@@ -15,6 +15,7 @@ from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manife
 from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods
 from umbel_operator.agent.backends.kubernetes.manifests import TRIAL, TRIAL_OF, Object
 from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.confinement.in_pod import probe_waiting, with_probe
 from umbel_operator.agent.federatedclient import CLIENT, SILO, ServerAddress
 from umbel_operator.agent.settings.site_datasets import STATE
 from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
@@ -56,7 +57,7 @@ def trial_pod(trial: Trial, namespace: str, agent_image: path_check.AgentImage |
     client = trial.client
     site = trial.site
     deployment = manifests.deployment(replace(client, terms=""), site, namespace, ServerAddress("", ""), 1)
-    template = path_check.with_path_check(deployment, agent_image)["spec"]["template"]
+    template = with_probe(path_check.with_path_check(deployment, agent_image))["spec"]["template"]
     pod = template["spec"]
     (container,) = pod["containers"]
     variables = trial.variables(data=datasets.data_path(site.datasets[client.dataset]), state=STATE)
@@ -145,12 +146,13 @@ def _second_of(line: bytes) -> str:
 
 def _why_failed(status: Object) -> str:
     checks = (each.get("state", {}).get("terminated", {}) for each in status.get("initContainerStatuses") or ())
-    return str(next((check["message"].strip() for check in checks if "message" in check), status.get("message", "")))
+    failures = (check["message"].strip() for check in checks if "message" in check and check.get("exitCode") != 0)
+    return str(next(failures, status.get("message", "")))
 
 
 def _why_waiting(trial: Trial, status: Object, state: Object) -> str:
     """Raises CliError if waiting will not help."""
-    waiting = state.get("waiting") or {}
+    waiting = probe_waiting(status) or state.get("waiting") or {}
     if waiting.get("reason") in diagnosis.PULLING:
         remedy = "the job's author has to push it, or you have to set pods.imagePullSecrets"
         raise CliError(f"the image {trial.client.image} cannot be pulled; {remedy}")

@@ -14,6 +14,7 @@ from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob, BatchScheduler, Unavailable
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, job_status
+from umbel_operator.agent.confinement.probe_result import collect_from_slurm
 from umbel_operator.agent.federatedclient import ServerAddress
 from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
@@ -33,6 +34,8 @@ async def run_on_slurm(trial: Trial, folder: Path, scheduler: BatchScheduler) ->
         return await _follow(trial, folder / LOG, scheduler, name, min(QUEUE_SECONDS, job.slurm.poll_seconds))
     finally:
         await _cancel(scheduler, name)
+        for message in collect_from_slurm(folder):
+            trial.tell(f"warning: {message}")
 
 
 def _batch_job(trial: Trial, folder: Path) -> SlurmJob:

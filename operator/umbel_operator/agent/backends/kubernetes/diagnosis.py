@@ -14,6 +14,7 @@ from typing import Any
 from umbel.common import exit_codes
 from umbel.common.failure import DATA, MEMORY
 from umbel_operator.agent.backends.kubernetes import path_check
+from umbel_operator.agent.confinement.in_pod import probe_end, probe_waiting
 from umbel_operator.agent.federatedclient import JOB_UID
 from umbel_operator.agent.lifecycle import final_of, rounds_so_far, settings_to_raise
 from umbel_operator.agent.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
@@ -160,12 +161,16 @@ def _container_diagnosis(pod: Object, now: float, shares_exceptions: bool) -> Di
     status = _container(pod)
     state = status.get("state") or {}
     last = next(iter(_ends(status)), None)
-    waiting = (state.get("waiting") or {}).get("reason") or ""
+    waiting = (probe_waiting(pod.get("status") or {}) or state.get("waiting") or {}).get("reason") or ""
     if waiting in PULLING:
         return not_ready(IMAGE_PULL, "the image cannot be pulled: is its name right, may the silo pull it?")
     if waiting in CONFIGURING:
         return not_ready(
             CONFIG_ERROR, f"the container cannot be started ({waiting}): a Secret, volume or command is wrong"
+        )
+    if probe_end(pod.get("status") or {}).get("exitCode"):
+        return not_ready(
+            CONFIG_ERROR, "the silo cannot confirm that the dataset is read-only; its pod's probe says why"
         )
     if "running" in state:
         started = state["running"].get("startedAt")

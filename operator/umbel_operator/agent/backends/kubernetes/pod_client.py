@@ -20,6 +20,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
 )
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, needs_other_image, with_path_check
 from umbel_operator.agent.client_variables import shares_exceptions
+from umbel_operator.agent.confinement.in_pod import with_probe
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
@@ -210,7 +211,7 @@ class PodClient:
                 or found["spec"].get("replicas") != replicas
                 or needs_other_image(checked, found, seen.pods)
             ):
-                draft.actions.append(ApplyObject(manifests.with_table(checked, client, site)))
+                draft.actions.append(ApplyObject(manifests.with_table(with_probe(checked), client, site)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
