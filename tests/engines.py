@@ -7,11 +7,13 @@ import json
 import os
 import shlex
 import shutil
+import signal
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from needs import tool_is_missing
+from ordinary_user import OrdinaryUser, ordinary_user
 from process.harness import wait_for
 from umbel_cluster import images
 from umbel_cluster.ports import free_port
@@ -69,6 +71,19 @@ def engine(name: str, folder: Path) -> Iterator[str]:
         shutil.rmtree(folder / "store", ignore_errors=True)
 
 
+@contextlib.contextmanager
+def rootless_podman(folder: Path) -> Iterator[tuple[str, OrdinaryUser]]:
+    """Yields the path of podman, and the user who has to run it."""
+    try:
+        with ordinary_user(folder) as user, _podman(folder, user.prefix) as program:
+            yield program, user
+    finally:
+        for file in (*folder.glob("libpod/tmp/pause.pid"), *folder.glob("engine/pause.pid")):
+            with contextlib.suppress(ProcessLookupError):  # podman leaves a process that holds its user namespace
+                os.kill(int(file.read_text()), signal.SIGKILL)
+        shutil.rmtree(folder / "store", ignore_errors=True)
+
+
 def as_its_user(program: str) -> list[str]:
     """Returns the prefix for a command that uses this engine. Apptainer needs an ordinary user, which root becomes in a
     user namespace."""
@@ -83,12 +98,13 @@ def containers_of(program: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def _podman(folder: Path) -> Iterator[str]:
+def _podman(folder: Path, prefix: Sequence[str] = ()) -> Iterator[str]:
     files = {
         "CONTAINERS_STORAGE_CONF": f'[storage]\ndriver = "overlay"\ngraphroot = "{folder}/store"\n'
         f'runroot = "{folder}/run"\n[storage.options.overlay]\nskip_mount_home = "true"\n',
         "CONTAINERS_CONF_OVERRIDE": '[engine]\ncgroup_manager = "cgroupfs"\nevents_logger = "none"\n'
-        f'tmp_dir = "{folder}/engine"\nlock_type = "file"\n[containers]\ndefault_ulimits = []\n',
+        f'tmp_dir = "{folder}/engine"\nlock_type = "file"\n[containers]\ndefault_ulimits = []\n'
+        f'[network]\nnetwork_config_dir = "{folder}/networks"\n',
     }
     for variable, text in files.items():
         (folder / variable).write_text(text)
@@ -99,7 +115,7 @@ def _podman(folder: Path) -> Iterator[str]:
     try:
         yield program
     finally:
-        subprocess.run([program, "rm", "--all", "--force", "--time=0"], capture_output=True, check=False)
+        subprocess.run([*prefix, program, "rm", "--all", "--force", "--time=0"], capture_output=True, check=False)
 
 
 @contextlib.contextmanager

@@ -1,0 +1,205 @@
+"""`umbel agent check` with real engines, and with a site's mistakes planted. The image has Python, and no Umbel."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import engines
+import pytest
+import yaml
+from agent.federation import UMBEL
+from ordinary_user import ACCOUNT, OrdinaryUser
+from umbel_cluster import base
+from unit.operator.agent.silo import client
+
+from umbel_operator.agent.backends.container import runner
+from umbel_operator.agent.backends.container.describe import describe_container
+from umbel_operator.agent.backends.container.spec import NOT_STARTED, SPEC
+from umbel_operator.agent.confinement.probe_result import ProbeResult
+from umbel_operator.agent.settings.site import load
+
+pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.timeout(1200)]  # the first test waits for the image
+
+PROXY = "http://nurse:made-up-password@127.0.0.1:9"  # nothing connects to it
+DELETE = "import os; print(dict(os.environ)); os.unlink('/data/a share/scan')"
+
+
+@dataclass
+class Engine:
+    name: str
+    program: str
+    image: str
+    user: OrdinaryUser | None
+    files: dict[str, str]
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with engines.registry(tmp_path_factory.mktemp("registry")) as registry:
+        yield registry.push(base.archive(), "base")
+
+
+@pytest.fixture(scope="module", params=["rootless", "docker", "apptainer"])
+def engine(request: pytest.FixtureRequest, image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
+    folder = tmp_path_factory.mktemp("e")
+    user = None
+    with contextlib.ExitStack() as stack:
+        if request.param == "rootless":
+            program, user = stack.enter_context(engines.rootless_podman(folder))
+        else:
+            program = stack.enter_context(engines.engine(request.param, folder))
+        # Apptainer's image stays unpacked, because compressing it takes long.
+        files = {image: str(folder / "store/image")} if request.param == "apptainer" else {}
+        fetch = ["build", "--sandbox", files[image], f"docker://{image}"] if files else ["pull", image]
+        subprocess.run([*(user.prefix if user else ()), program, *fetch], check=True)
+        if files:
+            Path(files[image], "app").mkdir()
+        yield Engine(request.param, program, image, user, files)
+
+
+class Site:
+    """A silo whose dataset has a share below it, both writable for everyone."""
+
+    def __init__(self, engine: Engine, folder: Path) -> None:
+        self.engine = engine
+        self.folder = folder
+        self.state_dir = folder / "umbel/box"
+        self.environment = {"XDG_STATE_HOME": str(folder)}
+        for name in ("srv/scans", "srv/scans/a share", "share"):
+            (folder / name).mkdir(parents=True)
+            (folder / name).chmod(0o777)
+        (folder / "share/scan").touch()
+        self.mount = ["mount", "--bind", str(folder / "share"), str(folder / "srv/scans/a share")]
+        if engine.user:
+            self.mount[:0] = engine.user.as_root
+        self.write()
+
+    def write(self, **container: Any) -> None:
+        container = {"program": self.engine.program, "images": self.engine.files} | container
+        site = {"silo": "box", "policy": {"images": ["*/base@*"]}, "process": {"container": container}}
+        site["datasets"] = {"named": {"path": str(self.folder / "srv/scans")}}
+        (self.folder / "site.yaml").write_text(yaml.safe_dump(site))
+
+    def check(self, *options: str) -> subprocess.CompletedProcess[str]:
+        return self._run([str(UMBEL), "agent", "check", f"--site={self.folder}/site.yaml", *options])
+
+    def run_job(self, code: str, image: str = "") -> subprocess.CompletedProcess[str]:
+        folder = self.state_dir / "clients/job"
+        folder.mkdir(parents=True, exist_ok=True)
+        request = client(app={"image": image or self.engine.image, "client": "a:b"})
+        spec = describe_container(request, load(self.folder / "site.yaml"), folder, ["python3", "-c", code])
+        (folder / SPEC).write_text(spec.text())
+        return self._run(runner.command(folder))
+
+    def verdicts(self) -> dict[str, str]:
+        result = ProbeResult.latest(self.state_dir, "named")
+        assert result is not None
+        return {finding.topic: finding.verdict for finding in result.findings}
+
+    def _run(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        user = self.engine.user
+        if user:
+            user.give(self.folder)
+        prefix = user.prefix if user else engines.as_its_user(self.engine.program)
+        variables = [f"{name}={value}" for name, value in self.environment.items()]
+        done = subprocess.run([*prefix, "env", *variables, *command], capture_output=True, text=True)
+        print(done.stdout, done.stderr)
+        return done
+
+
+@pytest.fixture
+def site(engine: Engine, tmp_path: Path) -> Iterator[Site]:
+    site = Site(engine, tmp_path)
+    subprocess.run(site.mount, check=True)
+    yield site
+    subprocess.run([*site.mount[:-4], "umount", "--lazy", site.mount[-1]], check=True)
+
+
+only_rootless = pytest.mark.parametrize("engine", ["rootless"], indirect=True)
+
+
+def test_what_a_site_gets_wrong_by_accident_is_prevented(site: Site) -> None:
+    docker_settings = Path(site.engine.program).with_name("client") / "config.json"
+    docker_settings.parent.mkdir(exist_ok=True)
+    docker_settings.write_text(json.dumps({"proxies": {"default": {"httpsProxy": PROXY}}}))
+    site.environment |= {"https_proxy": PROXY, "APPTAINERENV_A": PROXY, "APPTAINER_BIND": f"{site.folder}:/mnt"}
+
+    check = site.check()
+    assert check.returncode == 0
+    assert "/data/a share" in " ".join(check.stdout.split())
+    assert "/mnt" not in check.stdout
+    verdicts = site.verdicts()
+    assert {verdicts[topic] for topic in ("dataset", "network", "secrets", "user", "capabilities")} == {"good"}
+
+    job = site.run_job(DELETE)
+    assert "Read-only file system" in job.stderr
+    assert "made-up-password" not in job.stdout + job.stderr + check.stdout + check.stderr
+    assert (site.folder / "share/scan").exists()
+
+
+def test_the_table_says_whether_memory_is_really_limited(site: Site) -> None:
+    with (site.folder / "site.yaml").open("a") as file:
+        file.write("pods: {defaults: {limits: {memory: 64Mi}}}\n")
+    job = site.run_job("b'x' * (200 << 20)")
+    assert (site.verdicts()["memory"], job.returncode) in {("good", 137), ("warning", 0)}
+    assert ("cannot limit memory" in job.stderr) == (job.returncode == 0)
+
+
+def test_a_second_way_to_the_dataset_refuses_the_job(site: Site) -> None:
+    site.write(options=[f"--mount=type=bind,source={site.folder}/srv,destination=/mnt"])
+    job = site.run_job("print('it has run')")
+    assert (job.returncode, job.stdout) == (NOT_STARTED, "")
+    assert "the job could change the dataset at /mnt/scans" in job.stderr
+
+
+@only_rootless
+def test_check_names_leaked_secrets_and_a_network(site: Site) -> None:
+    wrapper = site.folder / "podman"
+    wrapper.write_text(f'#!/bin/bash\nexec {site.engine.program} "${{@/#--network=none/--network=host}}"\n')
+    wrapper.chmod(0o755)
+    site.write(program=str(wrapper), options=["--env-host", f"--volume={site.folder}/umbel:/mnt:ro"])
+    site.environment["REGISTRY_TOKEN"] = "made-up"
+    check = site.check()
+    text = " ".join(check.stdout.split())
+    assert check.returncode == 1
+    assert "REGISTRY_TOKEN" in text.partition("the secrets in")[2].partition(";")[0]
+    assert "the job could read the agent's keys at /mnt/box" in text
+    has_network = any(file.read_text() == "up\n" for file in Path("/sys/class/net").glob("*/operstate"))
+    assert site.verdicts()["network"] == "REFUSED" or not has_network
+
+
+@only_rootless
+def test_a_job_has_the_users_files_without_a_copy_of_the_image(site: Site) -> None:
+    assert site.run_job("open('/run/umbel/state/model', 'w')").returncode == 0
+    assert os.stat(site.state_dir / "clients/job/state/model").st_uid == ACCOUNT.pw_uid
+    layers = Path(site.engine.program).with_name("store") / "overlay"
+    assert len(list(layers.glob("*/diff/usr/bin/python3"))) == 1
+
+
+@only_rootless
+def test_an_image_without_its_digest_runs_by_its_id(site: Site) -> None:
+    assert site.engine.user is not None
+    listing = [*site.engine.user.prefix, site.engine.program, "images", "--quiet", "--no-trunc"]
+    name = site.engine.image.partition("@")[0] + "@sha256:" + "0" * 64
+    assert "give its ID in process.container.images" in site.run_job("", name).stderr
+    site.write(images={name: subprocess.check_output(listing, text=True).strip()})
+    assert site.run_job("print(1)", name).stdout == "1\n"
+
+
+@only_rootless
+@pytest.mark.parametrize(
+    ("container", "remedy"),
+    [({"options": ["--env=PATH=/nowhere"]}, "the image has no python3"), ({"gpus": [63]}, "nvidia-ctk cdi generate")],
+)
+def test_an_engines_error_has_a_remedy(site: Site, container: dict[str, Any], remedy: str) -> None:
+    site.write(**container)
+    check = site.check()
+    assert (check.returncode, check.stdout.count(remedy)) == (1, 1)
+    assert "program: good" not in check.stdout
