@@ -26,6 +26,7 @@ from umbel_operator.cli.at_silo.agent_approvals import spending_lines
 from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.at_silo.confinement_tables import latest_confinement
+from umbel_operator.cli.at_silo.kept_trials import comparison_lines
 from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_if_selected, request_in
 from umbel_operator.cli.at_silo.stored_approvals import named, stored_requests
 
@@ -56,6 +57,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     spending = " ".join(spending_lines(request, state))
     described = JobAtSilo(request, terms, state.site, status, spending, manifest is None, refusal, state.found)
     described = replace(described, probed=latest_confinement(state, request, exists=manifest is None))
+    described = replace(described, comparison=" ".join(comparison_lines(request, state)))
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
     summary = JobSummary(title, today, warnings(request), sections(described))

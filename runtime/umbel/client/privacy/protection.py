@@ -1,0 +1,289 @@
+"""Holds a silo to the terms that it has approved, whatever the server says: masks, noise and the privacy budget."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from umbel.aggregation.release import Reducer
+from umbel.client.connection import messages
+from umbel.client.connection.current_link import Link
+from umbel.client.privacy import privacy_file
+from umbel.client.privacy.own_baselines import OwnBaselines
+from umbel.client.privacy.silo_aggregation import PlainAggregation, SiloAggregation
+from umbel.client.reporting import notices, sent_rounds
+from umbel.client.reporting.explanations import too_few_for_results
+from umbel.client.work.running_task import Reply, RunningTask
+from umbel.client.work.transfer import Transfer
+from umbel.common.failure import DATA, Failure
+from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION
+from umbel.common.script_command import STAND_IN
+from umbel.errors import UmbelError
+from umbel.privacy.attempts import StoredBudget
+from umbel.privacy.noise import Noise
+from umbel.privacy.participations import ParticipationCount, TaskId
+from umbel.privacy.terms import JobTerms
+from umbel.sdk.data_names import without_result
+from umbel.wire import failures
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.credentials import Credentials
+from umbel.wire.evaluations import metrics_of
+
+log = logging.getLogger("umbel.client")
+
+LOOK_SECONDS = 1.0  # how often to look whether the agent has charged the job to the privacy ledger
+
+
+class Protection:
+    """The privacy terms that a silo has approved, and their enforcement on everything that it sends.
+
+    Args:
+        file: The file of ``--privacy``. Without it nothing is protected, and a server that needs it refuses the client.
+        old_encoding: Whether the silo accepts secure sums without carries.
+        notes_rounds: Whether to record the rounds in which an update was sent. For ``pod_messages``, see `sent_rounds`.
+        preparing: Whether the client answers the questions of spec.prepare.
+
+    Attributes:
+        noise: Set if this silo has to train by DP-SGD.
+        features: The capabilities that the client announces in its Hello.
+    """
+
+    def __init__(
+        self,
+        file: Path | None = None,
+        silo: str = "",
+        state: Path = Path(),
+        credentials: Credentials | None = None,
+        *,
+        old_encoding: bool = False,
+        notes_rounds: bool = False,
+        pod_messages: Sequence[Path] = (),
+        preparing: bool = False,
+    ) -> None:
+        approved = privacy_file.read(file) if file else None
+        terms = approved.terms if approved else None
+        if terms and preparing:
+            terms = terms.of_preparation()
+        self._terms = terms
+        self._file = file
+        self._approved = approved
+        self.silo = silo
+        self.baselines = OwnBaselines(approved, silo, state)
+        self._state = state
+        self._notes_rounds = notes_rounds
+        self._pod_messages = pod_messages
+        self._sent: sent_rounds.SentRounds | None = None
+        self._budget: StoredBudget | None = None
+        self._participations: ParticipationCount | None = None
+        self._max_participations = 0
+        self.noise: Noise | None = None
+        self.aggregation: SiloAggregation = PlainAggregation()
+        if approved and terms and terms.noise and terms.noise.in_silos:
+            self.noise = Noise(
+                terms.noise,
+                ledger_order=approved.ledger_order,
+                state=str(state.resolve()),
+                declared_loss=approved.declared_loss,
+            )
+        if file and terms and terms.secure_aggregation:
+            from umbel.client.privacy.masked_tasks import MaskedTasks  # other clients start faster without its imports
+
+            self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding, terms=terms)
+        self.features = [EXAMPLE_PRIVACY] if self.noise else []
+        if self.by_silo:
+            self.features.append(BY_SILO)
+        self.features += self.aggregation.features
+
+    def disagreement(self, welcome: pb.Welcome) -> str:
+        """Returns the first field in which the server's job is not the approved one; empty if there is none."""
+        if (BY_SILO in welcome.features) != self.by_silo:
+            return "spec.results.bySilo"
+        differing = (field for field, agrees in _compare_terms(self._terms, self.silo, welcome) if not agrees)
+        return next(differing, "")
+
+    @property
+    def has_budget(self) -> bool:
+        """Whether the silo has approved differential privacy, of any unit."""
+        return self._terms is not None and self._terms.noise is not None
+
+    @property
+    def hides_rows(self) -> bool:
+        """Whether what depends on the silo's rows has to have masks or noise."""
+        return self.has_budget or bool(self._terms and self._terms.secure_aggregation)
+
+    @property
+    def by_silo(self) -> bool:
+        """Whether the silo has consented to results under its name. That never holds under differential privacy."""
+        return self._terms is not None and self._terms.by_silo and self._terms.noise is None
+
+    @property
+    def undebited(self) -> bool:
+        return self._approved is not None and self._approved.undebited
+
+    async def until_debited(self) -> None:
+        """Returns once the agent has replaced the file by one that differs only in the debit. For any other change it
+        restarts the client."""
+        while self._file and self._approved and self.undebited:
+            debited = replace(self._approved, undebited=False)
+            with contextlib.suppress(UmbelError):
+                current = privacy_file.read(self._file)
+                if replace(current, endorsement=debited.endorsement) == debited:  # the endorsement may differ too
+                    self._approved = debited
+                    return
+            await asyncio.sleep(LOOK_SECONDS)
+
+    def outdated(self, welcome: pb.Welcome) -> str:
+        """Returns why this silo does not accept the server's secure aggregation; empty if it does."""
+        return self.aggregation.outdated(welcome)
+
+    def join(self, job_uid: str) -> None:
+        """Opens the job's privacy budget and its record of sent rounds. Raises CodeFault."""
+        if self._notes_rounds and (self._sent is None or self._sent.job != job_uid):
+            self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
+        if self.noise is not None:
+            self._budget = StoredBudget(self._state, self.noise.terms.plan)
+        self.aggregation.join(job_uid)
+
+    def adopt_bound(self, welcome: pb.Welcome) -> int:
+        """Holds the device to the job's maxParticipations, if it has any. Returns how many are left, for Declare.
+
+        This needs no approved terms: the server adds the noise, so it is trusted anyway. Raises CountUnusable.
+        """
+        noise = json.loads(welcome.noise_json or "{}")
+        if "max_participations" not in noise:
+            return 0
+        self._max_participations = noise["max_participations"]
+        if self._participations is None:
+            self._participations = ParticipationCount(self._state, welcome.job_uid)
+        return self._participations.remaining(self._max_participations)
+
+    def close(self) -> None:
+        if self._participations is not None:
+            self._participations.close()
+
+    def declares(self, examples: int) -> None:
+        self.aggregation.declares(examples)
+
+    async def take(self, link: Link, step: pb.SumStep) -> None:
+        await self.aggregation.take(link, step)
+
+    async def admits(self, running: RunningTask) -> bool:
+        """Charges the task to the budget, and returns whether it may begin. If not, it is declined."""
+        await self.until_debited()
+        task = running.task
+        terms = self._terms
+        if task.phase == pb.TRAIN and terms is not None and terms.only_evaluates(self.silo):
+            is_script = terms.client == STAND_IN
+            if is_script and task.round > task.rounds:  # its script only runs to its end
+                return True
+            log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
+            running.reply = running.declined(pb.DECLINE_ERROR)
+            return False
+        await self.aggregation.prepare(running)
+        # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
+        if running.reply is None and self._budget is not None and running.work.call is None:
+            running.reply = self._charge(running, self._budget)
+        # But if the server adds the noise, a kept result enters a second sum with new noise, and so counts again.
+        if running.reply is None and self._participations is not None:
+            running.reply = self._count_participation(running, self._participations)
+        return running.reply is None
+
+    def _count_participation(self, running: RunningTask, count: ParticipationCount) -> Reply | None:
+        """Returns None on success, and else a Decline."""
+        task = running.task
+        try:
+            if count.charge(TaskId(task.epoch, task.phase, task.round, task.attempt), self._max_participations):
+                return None
+        except OSError as error:
+            return self._decline_uncharged(running, error)
+        log.info("round %d: declined, as this device has reached the job's maxParticipations", task.round)
+        return running.declined(pb.DECLINE_BUDGET_SPENT)
+
+    def _charge(self, running: RunningTask, budget: StoredBudget) -> Reply | None:
+        """Charges before the work, since an optimizer's state can carry an unsent result into the next round.
+        Returns None on success, and else a Decline."""
+        round_ = running.task.round
+        if not budget.has_room(_kind(running), round_):
+            log.warning("round %d: declined, as the privacy budget of %s is spent", round_, self._state)
+            return running.declined(pb.DECLINE_BUDGET_SPENT)
+        try:
+            budget.charge(_kind(running), round_)
+        except OSError as error:
+            return self._decline_uncharged(running, error)
+        return None
+
+    def _decline_uncharged(self, running: RunningTask, error: OSError) -> Reply:
+        text = f"{self._state}: the privacy budget cannot be charged ({error.strerror}); make room there"
+        log.error("round %d: %s", running.task.round, text)
+        notices.Notices(self._state).tell(notices.ROUND, text)
+        return running.declined(pb.DECLINE_ERROR)
+
+    async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
+        """Returns what may be sent of a result."""
+        if isinstance(reply, pb.Evaluation):
+            await self.baselines.add_to(reply, running.task)
+        if isinstance(reply, pb.Evaluation) and self.by_silo:
+            return self._withhold_small_metrics(running, reply)
+        if not isinstance(reply, pb.Decline):
+            reply = await self.aggregation.seal(running, reply, transfer)
+        if self._sent is not None and not isinstance(reply, pb.Decline) and running.task.phase == pb.TRAIN:
+            self._sent.add(running.task.round)
+        return reply
+
+    def _withhold_small_metrics(self, running: RunningTask, report: pb.Evaluation) -> Reply:
+        """Results by silo are not masked. So the silo applies the threshold itself, before anything leaves."""
+        assert self._terms is not None, "the consent is in them"
+        min_examples = self._terms.min_examples
+        reducer = Reducer(self._terms.ranges)
+        if report.num_examples < min_examples:
+            text = too_few_for_results(min_examples)
+            log.warning("round %d: %s", running.task.round, text)
+            notices.Notices(self._state).tell(notices.ROUND, text)
+            decline = running.declined(pb.DECLINE_ERROR)
+            decline.failure.CopyFrom(failures.to_message(Failure(DATA)))
+            return decline
+        reducer.add(report.num_examples, metrics_of(report, self._terms.metrics))
+        for name in {*report.metrics, *report.pooled}:
+            if name not in reducer.sums or 0 < reducer.sums[name].examples < min_examples:
+                report.metrics.pop(name, None)
+                if name in report.pooled:
+                    del report.pooled[name]
+        return report
+
+
+def _kind(running: RunningTask) -> str:
+    return "trainings" if running.task.phase == pb.TRAIN else "evaluations"
+
+
+def _compare_terms(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterator[tuple[str, bool]]:
+    """Yields each field of the manifest that the terms cover, and whether the server's value is the approved one."""
+    if terms is None:
+        return
+    noise = asdict(terms.noise) if terms.noise else None
+    yield "spec.privacy.differentialPrivacy", json.loads(welcome.noise_json or "null") == noise
+    yield "spec.privacy.secureAggregation", (SECURE_AGGREGATION in welcome.features) == bool(terms.secure_aggregation)
+    yield "spec.server.spool", bool(terms.spool) or ENCRYPTED_SPOOL not in welcome.features
+    server_ranges = messages.ranges(welcome)
+    if terms.noise or terms.secure_aggregation or terms.spool:
+        bounded = {
+            name: limits
+            for name, limits in server_ranges.items()
+            if name in terms.metrics or limits != messages.UNBOUNDED
+        }
+        yield "spec.seed", welcome.seed == terms.seed
+        yield "spec.metrics", bounded == terms.ranges
+        yield "spec.model.localParameters", messages.private_patterns(welcome) == list(terms.local_parameters)
+        allowed_algorithms = ("",) if noise else ("", terms.strategy)
+        yield "spec.strategy", welcome.algorithm.name in allowed_algorithms
+    if terms.noise or terms.secure_aggregation:  # the config can select rows, and their number is declared exactly
+        config = json.loads(welcome.config_json or "{}")
+        yield "spec.app.config", (without_result(config) if terms.preparation else config) == terms.config_of(silo)
+    if terms.secure_aggregation:
+        yield "spec.silos", silo in terms.silos or terms.only_evaluates(silo)
+        yield "spec.limits.maxAbs", welcome.max_abs == terms.max_abs
+        yield "spec.compression.updates", not welcome.update_codec

@@ -1,0 +1,126 @@
+"""The script's end of the connection to its silo's client process. `messages` has what they exchange."""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any, TypeVar
+
+import numpy as np
+
+from umbel.script.errors import ScriptError
+from umbel.script.messages import (
+    MODEL,
+    SAVED,
+    STOP,
+    Answer,
+    Checkpoint,
+    LoopReached,
+    Message,
+    NamedArray,
+    ScriptTask,
+    Trained,
+)
+from umbel.sdk.reported_metrics import Remark
+
+T = TypeVar("T")
+
+OWN_RANKS = (
+    "the script has started other ranks, which would not get the global weights; let the silo start them, as torchrun "
+    "would, with --ranks or the resource umbel.dev/tasks"
+)
+
+
+class ClientLink:
+    """The connection to the client. ``task`` is the one that the script has to answer next.
+
+    Attributes:
+        at_loop: Is called when the script has reached its loop.
+        before_waiting: Is called before the script waits for its next task.
+        checkpoints: The folder for the script's checkpoints.
+        resumed: The checkpoint from before a restart, which a trainer needs before its first task.
+        shared: The tensors of the task's model that are in shared memory. The trained ones replace them there.
+    """
+
+    ranks = 1  # of the silo
+    rank = 0
+    device = 0  # the number of this rank's GPU
+    reads_sample = False  # the script runs only for the job's initial model, and will not train
+
+    def __init__(self, connection: Connection) -> None:
+        self.task = ScriptTask("initial")
+        self.at_loop: Callable[[], None] = lambda: None
+        self.before_waiting: Callable[[], None] = lambda: None
+        self.checkpoints = Path()
+        self.resumed: Checkpoint | None = None
+        self.shared: Mapping[str, Any] = {}
+        self._connection = connection
+        self._stopped = False
+        self._poll = select.poll()  # `is_stopped` runs at every step, for which `Connection.poll` is too slow
+        self._poll.register(connection, select.POLLIN)
+
+    def answer(
+        self, answer: Answer, tensors: Iterable[tuple[str, Any]] = (), save: Callable[[], None] | None = None
+    ) -> None:
+        """Answers the task, and waits for the next one. ``save`` writes the checkpoint that `Trained` names."""
+        if isinstance(answer, LoopReached):
+            self.at_loop()
+            if _get_torch_world_size() > self.ranks:
+                raise ScriptError(OWN_RANKS)
+        for name, array in tensors:
+            if isinstance(answer, Trained) and name in self.shared:
+                with np.errstate(all="ignore"):  # the client refuses what is not finite
+                    np.copyto(self.shared[name], array, casting="unsafe")
+            else:
+                self.send(NamedArray(name, array))
+        sys.stdout.flush()  # the process may be ended while it waits
+        self.before_waiting()
+        self.send(answer)
+        # The answer goes first, so that the client uploads the update while the checkpoint is written.
+        if save:
+            save()
+            self.send(SAVED)
+        self.task = self._receive()
+        self._stopped = False
+
+    def fetch(self, which: str) -> Iterator[tuple[str, Any]]:
+        """Yields the tensors of the task's MODEL or CORRECTION. Copy them: they may be views of shared memory."""
+        self.send(which)
+        yield from iter(self._receive, None)  # until the client sends None
+        if which == MODEL:
+            yield from self.shared.items()
+
+    def gather(self, value: T) -> list[T]:
+        """Returns the ``value`` of each rank, once all have called it."""
+        return [value]
+
+    def remark(self, about: str, text: str) -> None:
+        """Sends a notice for the user. ``about``: a key for its kind."""
+        self.send(Remark(about, text))
+
+    def send(self, message: Message) -> None:
+        self._connection.send(message)
+
+    def is_stopped(self) -> bool:
+        """Whether the round is about to close."""
+        # During a training the client sends only STOP unasked, so a waiting message need not be read.
+        self._stopped = self._stopped or bool(self._poll.poll(0))
+        return self._stopped
+
+    def _receive(self) -> Any:
+        """Waits for the next message that is not STOP."""
+        try:
+            while isinstance(message := self._connection.recv(), str) and message == STOP:
+                self._stopped = True
+        except (EOFError, OSError):  # the client is gone, and the script must not catch that and go on
+            os._exit(1)
+        return message
+
+
+def _get_torch_world_size() -> int:
+    dist = sys.modules.get("torch.distributed")
+    return dist.get_world_size() if dist and dist.is_available() and dist.is_initialized() else 1
