@@ -109,7 +109,9 @@ class Site:
             user.give(self.folder)
         prefix = user.prefix if user else engines.as_its_user(self.engine.program)
         variables = [f"{name}={value}" for name, value in self.environment.items()]
-        done = subprocess.run([*prefix, "env", *variables, *command], capture_output=True, text=True)
+        done = subprocess.run(
+            [*prefix, "env", *variables, *command], capture_output=True, text=True, env={"PATH": os.environ["PATH"]}
+        )
         print(done.stdout, done.stderr)
         return done
 

@@ -154,7 +154,7 @@ def test_an_image_that_cannot_be_pulled(program: str, registry: engines.Registry
 def test_an_option_that_the_engine_refuses(program: str, image: str, tmp_path: Path) -> None:
     done = run_container(container_of(program, image, tmp_path, "true", options=["--no-such"]), tmp_path)
     assert done.returncode == NOT_STARTED
-    assert "has not started the container; check process.container in the site file" in done.stderr
+    assert "has not started the container (Error: unknown flag: --no-such); check process.container" in done.stderr
 
 
 # ---- jobs
@@ -228,6 +228,7 @@ def test_from_an_invitation_to_the_comparison(
         assert (rows[0][2], rows[0][-1]) == ("loss", "alone")
         page = " ".join(agent.ask("show", "halving").split())
         assert "Its disk space is not limited, and SELinux does not confine it. It has no network, not even DNS" in page
+        assert "dataset good read-only, with every mount below: /data" in page
 
 
 def runner_of(agent: Agent) -> int:
@@ -271,7 +272,7 @@ def test_a_container_is_found_again_suspended_and_uninstalled(
         until(lambda: engines.containers_of(program), "it goes on", agent.log)
 
         agent.end()
-        assert agent.ask("uninstall") == "1 clients removed\n"
+        assert agent.ask("uninstall").startswith("1 clients removed\n")
         assert not engines.containers_of(program)
         assert not list((agent.client_folder() / "tls").iterdir())
 
@@ -327,5 +328,5 @@ def test_check_names_a_dataset_that_the_container_cannot_read(
     (tmp_path / "site.yaml").write_text(yaml.safe_dump(site | {"process": {"container": {"program": program}}}))
     assert run(["agent", "check", f"--site={tmp_path}/site.yaml"]) == 1
     error = capsys.readouterr().out
-    assert "process.container.program: good" in error
+    assert "process.container.program: confinement was not tried" in error
     assert f"the files of dataset ward: {tmp_path}/rows cannot be read by the container's user, 65532" in error

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 SECONDS = 60
 REFUSED = 2  # the exit code of a client that cannot take part
+OWN_CGROUPS = Path("/proc/self/cgroup")
 SIOCGIFFLAGS = 0x8913
 IFF_UP = 1
 URL_WITH_PASSWORD = re.compile(r"[^/@\s]*:[^/@\s]+@")
@@ -74,7 +75,8 @@ def path_through(outer: MountEntry, inner: MountEntry) -> Path | None:
 
 
 def find_writable_data(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
-    undeclared = [mount for mount in mounts if not is_below(mount.path, paths.writable)]
+    declared = {Path(path).resolve() for path in paths.writable}
+    undeclared = [mount for mount in mounts if mount.path not in declared]
     for data in (mount for mount in undeclared if is_below(mount.path, paths.data)):
         # What the probe cannot reach, the job cannot either.
         with contextlib.suppress(FileNotFoundError, PermissionError):
@@ -102,7 +104,7 @@ def find_agent_folders(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]
 def read_cgroup_values(mounts: list[MountEntry], controller: str, *files: str) -> Iterator[list[int]]:
     """Yields the numbers in these files, of this process's cgroup and of those above it. Version 2 has the controller
     "". A cgroup without a limit has "max" or -1, and is left out."""
-    for line in Path("/proc/self/cgroup").read_text().splitlines():
+    for line in OWN_CGROUPS.read_text().splitlines():
         _, controllers, group = line.split(":", 2)
         for mount in mounts:
             if mount.filesystem.startswith("cgroup") and controller in controllers.split(","):
@@ -119,7 +121,9 @@ def read_limits(mounts: list[MountEntry]) -> dict[str, float]:
     memory = [[os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]]
     memory += read_cgroup_values(mounts, "", "memory.max")
     memory += read_cgroup_values(mounts, "memory", "memory.limit_in_bytes")
-    quotas = [[len(os.sched_getaffinity(0)), 1]] if sys.platform == "linux" else []  # type: ignore[attr-defined, unused-ignore]
+    if sys.platform != "linux":
+        raise OSError("containers need Linux")
+    quotas = [[len(os.sched_getaffinity(0)), 1]]
     quotas += read_cgroup_values(mounts, "", "cpu.max")
     quotas += read_cgroup_values(mounts, "cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")
     return {"memory": min(memory)[0], "cpus": min(quota / period for quota, period in quotas)}

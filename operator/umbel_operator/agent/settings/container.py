@@ -34,7 +34,12 @@ def _gpu(name: object) -> object:
 
 
 def _id_or_file(text: object, as_file: ValidatorFunctionWrapHandler) -> object:
-    return text if isinstance(text, str) and IMAGE_ID.fullmatch(text) else as_file(text)
+    if not isinstance(text, str) or text.startswith("/"):
+        return as_file(text)
+    if not IMAGE_ID.fullmatch(text):
+        remedy = "write an absolute path, or what `podman images --no-trunc` shows"
+        raise wrong(f"{shown(text)} is neither a file nor an image's full ID", remedy)
+    return text
 
 
 class ContainerSettings(Part):

@@ -16,6 +16,7 @@ from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.backends.container.command_line import Abilities, Kind, User, run_command, without_network
 from umbel_operator.agent.backends.container.describe import describe_client
 from umbel_operator.agent.backends.container.spec import SPEC, ContainerSpec, Route
+from umbel_operator.agent.backends.local.client_command import digest
 from umbel_operator.agent.backends.process.process_client import StartContainer
 from umbel_operator.agent.federatedclient import ServerAddress
 from umbel_operator.agent.policy import decide
@@ -38,14 +39,14 @@ def described(site: SiteFile, **limits: Any) -> ContainerSpec:
 
 
 def line_of(spec: ContainerSpec, kind: Kind, **abilities: Any) -> list[str]:
-    return run_command(spec, Abilities(kind, **abilities), USER, "id", ["first"])
+    return run_command(spec, Abilities(kind, **abilities), USER, "id", ["first"], dict.fromkeys(spec.gpus, ("0", "1")))
 
 
 @pytest.mark.parametrize(
     ("kind", "resource", "expected"),
     [
         ("podman", "nvidia.com/gpu", ["--device=nvidia.com/gpu=0", "--device=nvidia.com/gpu=1"]),
-        ("docker", "nvidia.com/gpu", ["--gpus=2"]),
+        ("docker", "nvidia.com/gpu", ['--gpus="device=0,1"']),
         ("docker", "amd.com/gpu", ["--device=amd.com/gpu=0", "--device=amd.com/gpu=1"]),
         ("apptainer", "nvidia.com/gpu", ["--nv"]),
         ("apptainer", "amd.com/gpu", ["--rocm"]),
@@ -76,9 +77,8 @@ def test_ceilings_become_limits_where_the_engine_has_them() -> None:
 
 def test_the_user_keeps_its_files_and_groups() -> None:
     spec = described(site_with())
-    assert {"--user=1000:100", "--userns=keep-id", "--group-add=keep-groups"} < set(
-        line_of(spec, "podman", rootless=True)
-    )
+    assert {"--user=0:0", "--userns=host", "--group-add=keep-groups"} < set(line_of(spec, "podman", rootless=True))
+    assert "--user=1000:100" in line_of(described(site_with(["--userns=keep-id"])), "podman", rootless=True)
     assert {"--user=1000:100", "--group-add=4000"} < set(line_of(spec, "docker"))
 
 
@@ -135,6 +135,10 @@ def test_the_hub_learns_why_a_container_does_not_start(code: int, reason: str, t
         ({"process": {"container": {"program": "lxc"}}}, "is not an engine; write podman, docker or apptainer"),
         ({"process": {"container": {"program": "bin/podman"}}}, "is not an engine"),
         ({"process": {"container": {"images": {"a": "/a.sif"}}}}, "has images, which only Apptainer runs from files"),
+        ({"process": {"container": {"gpus": [0, "0"]}}}, "lists a GPU twice"),
+        ({"process": {"container": {"gpus": ["all"]}}}, "is not a GPU; write its number or its UUID"),
+        ({"process": {"container": {"gpus": [0], "options": ["--gpus=all"]}}}, "also options that name GPUs"),
+        ({"process": {"container": {"images": {"a": "5d0da3dc9764"}}}}, "is neither a file nor an image's full ID"),
         ({"process": {"container": {}}, "eligibility": {"idleSeconds": 5}}, "cannot be measured in a container"),
     ],
 )
@@ -170,15 +174,15 @@ def test_a_folder_needs_one_usable_entry(target: str | None, tmp_path: Path) -> 
         (tmp_path / "1.csv").symlink_to(target)
     else:
         (tmp_path / "1.csv").touch(0o600)
-    assert ("1.csv is a link" if target else "1.csv cannot be read") in check_containers(site)[1][1]
+    assert ("1.csv is a link" if target else "1.csv cannot be read") in check_containers(site)[0][1]
     (tmp_path / "2.csv").touch()
     (tmp_path / "2.csv").chmod(0o644)
-    assert check_containers(site)[1] == ("the files of dataset named", "")
+    assert check_containers(site)[0] == ("the files of dataset named", "")
 
 
-@pytest.mark.usefixtures("working_engine")
-def test_check_says_that_it_tries_no_option() -> None:
-    assert "not checked: options and GPUs" in check_containers(site_with(["--device", "nvidia.com/gpu=1"]))[0][0]
+def test_an_upgrade_of_the_agent_restarts_no_container() -> None:
+    """The digest is that of release 0.6.0."""
+    assert digest(described(site_with(), **{"nvidia.com/gpu": 1}).text_for_digest()) == "05a96a4461768fc2"
 
 
 @pytest.mark.parametrize(

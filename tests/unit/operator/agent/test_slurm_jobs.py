@@ -85,7 +85,8 @@ def test_a_container_sees_only_its_folder_and_its_data() -> None:
     assert "--data=/data" in words
     image = words.index("/shared/images/ct.sif")
     assert words[image - 1] == "--nv"
-    assert words[image + 1 : image + 3] == ["umbel", "client"]
+    assert words[image + 1 : image + 5] == ["python3", "-I", "-S", "-c"], "the probe comes first"
+    assert words[image + 10 : image + 12] == ["umbel", "client"]
     other = request(python=None, container={})
     assert f"docker://{client().image}" in last_line(other.script("t-1"))
 

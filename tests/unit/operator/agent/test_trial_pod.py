@@ -27,7 +27,7 @@ def test_the_pod_has_the_data_but_no_key_no_state_and_no_network() -> None:
         {"claimName": "ct-2026", "readOnly": True}
     ]
     assert {mount["name"] for mount in container["volumeMounts"]} == {volume["name"] for volume in volumes}
-    assert [check["image"] for check in pod["spec"]["initContainers"]] == ["agent"]
+    assert [check["image"] for check in pod["spec"]["initContainers"]] == ["agent", container["image"]]
     (value,) = (variable["value"] for variable in container["env"] if variable["name"] == VARIABLE)
     received = TrialRequest.decode(value)
     assert (received.manifest, received.data, received.state) == (request.manifest, "/data", "/state")

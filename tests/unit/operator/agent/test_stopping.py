@@ -1,0 +1,145 @@
+"""`deny` and `uninstall` while no agent runs. The client is a real process; systemd and Kubernetes are stand-ins."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import yaml
+from commands import umbel
+from process.harness import wait_for
+from unit.operator.agent.silo import client, site_file
+from unit.operator.agent.test_uninstall import HERE, Cluster
+
+from umbel_operator import kube
+from umbel_operator.agent.approvals.request import request_of, requests_text
+from umbel_operator.agent.approvals.store import FolderStore
+from umbel_operator.agent.backends.local import actions, directory
+from umbel_operator.agent.backends.local.records import ClientStart, Owner
+from umbel_operator.agent.backends.process import launcher
+from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.upkeep import stopping
+from umbel_operator.cli.at_silo.agent_state import AgentState
+from umbel_operator.cli.at_silo.confirm_stop import confirm_stop
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the process backend needs Linux")
+
+REQUEST = request_of(client())
+
+
+@pytest.fixture
+def state_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    site = {"silo": "hospital-a", "process": {"python": sys.executable, "graceSeconds": 1}}
+    (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/calls')
+    (tmp_path / "systemctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("UMBEL_SITE", str(tmp_path / "site.yaml"))
+    for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.setenv(name, str(tmp_path))
+    folder = tmp_path / "umbel/hospital-a"
+    (folder / "clients").mkdir(parents=True)
+    asyncio.run(FolderStore(folder).write_requests(requests_text({REQUEST.name: REQUEST})))
+    umbel("agent", "approve", "digits")
+    return folder
+
+
+@pytest.fixture
+def folder(state_dir: Path) -> Iterator[Path]:
+    """That of a running client, which ignores TERM."""
+    owner = Owner.of(client())
+    folder = state_dir / "clients" / owner.folder
+    directory.make(folder, owner, b"key")
+    actions.record_start(folder, ClientStart("t", 1, 0.0, ServerAddress("", ""), ""))
+    with launcher.start(folder, "t", ["sh", "-c", "trap '' TERM; touch ready; exec sleep 600"], os.environ):
+        wait_for((folder / "state/ready").exists, "the client")
+        yield folder
+        launcher.kill(folder, "t")
+
+
+def test_deny_fails_while_an_agent_hangs_and_stops_the_client_without_one(state_dir: Path, folder: Path) -> None:
+    with contextlib.closing(directory.StateDirectory(state_dir)) as agent:
+        agent.hold()
+        error = umbel("agent", "deny", "digits", "--timeout=0", fails=True)
+    assert f"your answer is recorded, but this still runs: the process of {REQUEST.name}" in error
+    assert launcher.observe(folder, "t").alive
+    umbel("agent", "deny", "digits")
+    assert not launcher.observe(folder, "t").alive
+    assert not list((folder / "tls").iterdir())
+
+
+def test_a_denied_job_that_is_submitted_again_is_pending(state_dir: Path) -> None:
+    umbel("agent", "show", "digits")
+    umbel("agent", "deny", "digits")
+    assert REQUEST.name not in umbel("agent", "pending")
+    asyncio.run(FolderStore(state_dir).write_requests(requests_text({REQUEST.name: replace(REQUEST, uid="again")})))
+    assert "submitted again after its denial" in umbel("agent", "pending")
+    assert umbel("agent", "approve", "digits").startswith("approved")
+
+
+def test_uninstall_leaves_nothing_that_could_start_a_job(
+    state_dir: Path, folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_RUNTIME_DIR", "/run/user/54321")
+    umbel("agent", "service")
+    umbel("agent", "service", "--cron")
+    assert "XDG_RUNTIME_DIR" not in (state_dir / "agent.sh").read_text()
+    output = umbel("agent", "uninstall")
+    assert not launcher.observe(folder, "t").alive
+    assert not [*tmp_path.rglob("*.service"), *tmp_path.rglob("agent.sh"), *tmp_path.rglob("answers.json")]
+    assert (tmp_path / "calls").read_text().startswith("--user disable --now umbel-agent-hospital-a.service\n")
+    assert all(words in output for words in ("the audit record", "the ledger", "`umbel silo remove hospital-a`"))
+
+
+@pytest.mark.usefixtures("state_dir")
+def test_the_service_for_another_hub_stays(tmp_path: Path) -> None:
+    umbel("agent", "service", "--state-dir", tmp_path / "other hub")
+    umbel("agent", "uninstall")
+    assert len(list(tmp_path.rglob("*.service"))) == 1
+
+
+class SiloCluster(Cluster):
+    may_list = True
+
+    async def list(self, *arguments, **options):  # type: ignore[no-untyped-def]
+        if not self.may_list:
+            raise kube.ApiError(403, "Forbidden", "pods is forbidden")
+        self.controllers()
+        return await super().list(*arguments, **options)
+
+    async def close(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(
+    ("may_list", "pods_stop", "code", "message"),
+    [
+        (True, True, 0, "no client of digits-1 runs now"),
+        (True, False, 1, "Pod clients/digits-1-pod"),
+        (False, True, 0, "the stop cannot be confirmed"),
+    ],
+)
+def test_deny_in_a_cluster(
+    may_list: bool,
+    pods_stop: bool,
+    code: int,
+    message: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    cluster = SiloCluster()
+    cluster.may_list = may_list
+    cluster.pods_stop = pods_stop
+    monkeypatch.setattr(AgentState, "connect", lambda _: cluster)
+    monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
+    state = AgentState(site_file(), "kubernetes", None, None, HERE)
+    assert confirm_stop([replace(REQUEST, name="digits-1", uid="u")], state, None if pods_stop else 0) == code
+    assert message in capsys.readouterr().err
+    assert (cluster.of_client("digits-1") == ["PersistentVolumeClaim"]) == (may_list and pods_stop)
+    assert len(cluster.of_client("digits-2")) == 5
