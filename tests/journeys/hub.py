@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from abc import abstractmethod
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +37,7 @@ class Hub(Place):
     def __init__(self, cluster: Api | Cluster, folder: Path) -> None:
         self.folder = folder
         self.name = ""  # of the current job
+        self._asking_silo = ""  # whose administrator approves jobs by hand
         self._cluster = cluster
         self._author = person(cluster, "--clusterrole=umbel-job-author", "default", folder / "author")
 
@@ -42,9 +45,55 @@ class Hub(Place):
     def result(self) -> Any:
         """Returns what `result_in` finds in the file of a job that is Complete."""
 
+    @abstractmethod
+    def ask_agent(self, silo: str, *words: str) -> str:
+        """Runs `umbel agent` with these words, as the silo's administrator."""
+
+    @abstractmethod
+    def stop_agent(self, silo: str) -> None: ...
+
+    @abstractmethod
+    def start_agent(self, silo: str) -> None: ...
+
+    @abstractmethod
+    def uninstall_agent(self, silo: str) -> None:
+        """The silo stays a member."""
+
+    @abstractmethod
+    def set_approval(self, silo: str, approval: str) -> None:
+        """Restarts the agent with this `policy.approval`."""
+
+    @abstractmethod
+    def runs_client(self, silo: str) -> bool: ...
+
+    @contextlib.contextmanager
+    def approving_by_hand(self, silo: str) -> Iterator[None]:
+        self.set_approval(silo, "Manual")
+        self._asking_silo = silo
+        try:
+            yield
+        finally:
+            self._asking_silo = ""
+            self.set_approval(silo, "Auto")
+
+    def approve_at(self, silo: str) -> None:
+        self.until(lambda: self.decision_of(silo), "the agent's first look")
+        self.until(lambda: f" {self.name} " in self.ask_agent(silo, "pending", "--all"), "the request")
+        self.ask_agent(silo, "approve", self.name)
+
+    def decision_of(self, silo: str) -> str:
+        """Returns the reason of the condition Accepted that the silo reports for the current job."""
+        for client in self._cluster.client.listed(f"{UMBEL}/federatedclients", f"umbel.dev/job={self.name}"):
+            if client["spec"]["silo"] == silo:
+                conditions = client.get("status", {}).get("conditions", ())
+                return next((one["reason"] for one in conditions if one["type"] == "Accepted"), "")
+        return ""
+
     def apply(self, manifest: Object) -> None:
         self.name = manifest["metadata"]["name"]
         plane.kubectl(self._author, "create", "--filename=-", input=json.dumps(manifest))
+        if self._asking_silo:
+            self.approve_at(self._asking_silo)
 
     def as_author(self, *words: str | Path) -> str:
         return umbel(*words, "--kubeconfig", self._author)

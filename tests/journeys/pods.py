@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 from cluster.data import keep_data
 from clusters import running
@@ -26,6 +28,9 @@ from umbel.job import load
 from .hub import Hub
 from .place import CODE, result_in
 from .table import SCRIPTS, Object
+
+AGENT = "umbel-silo-agent"
+AGENT_PODS = "app.kubernetes.io/name=umbel-agent"
 
 
 class HubWithPods(Hub):
@@ -45,6 +50,40 @@ class HubWithPods(Hub):
         values = self.folder / f"{silo}.yaml"
         values.write_text(yaml.safe_dump({"site": {"silo": silo, **site}, "join": {"bundle": bundle}}))
         charts.helm("install", "umbel-silo", charts.SILO, "-n", silo, "-f", values, kubeconfig=self.node.kubeconfig)
+
+    def ask_agent(self, silo: str, *words: str) -> str:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("XDG_STATE_HOME", str(self.folder))  # where the command notes what it has shown
+            return umbel("agent", *words, "--kubeconfig", self.node.kubeconfig, "--namespace", silo)
+
+    def stop_agent(self, silo: str) -> None:
+        self.node.kubectl("scale", "deployment", AGENT, "--replicas=0", "-n", silo)
+        self.until(lambda: not self._pods(silo, AGENT_PODS), "the agent's end")
+
+    def start_agent(self, silo: str) -> None:
+        self.node.kubectl("scale", "deployment", AGENT, "--replicas=1", "-n", silo)
+
+    def uninstall_agent(self, silo: str) -> None:
+        """Runs the command of the chart's hook, and puts back the membership that it deletes."""
+        deployment = json.loads(self.node.kubectl("get", "deployment", AGENT, "-n", silo, "-o", "json"))
+        arguments = deployment["spec"]["template"]["spec"]["containers"][0]["args"]
+        (name,) = (word.removeprefix("--hub-secret=") for word in arguments if word.startswith("--hub-secret="))
+        membership = json.loads(self.node.kubectl("get", "secret", name, "-n", silo, "-o", "json"))
+        self.ask_agent(silo, "uninstall", f"--deployment={AGENT}", f"--pods={AGENT_PODS}", f"--hub-secret={name}")
+        for field in ("uid", "resourceVersion"):
+            del membership["metadata"][field]
+        self.node.kubectl("create", "--filename=-", input=json.dumps(membership))
+
+    def set_approval(self, silo: str, approval: str) -> None:
+        self.start_agent(silo)  # Helm refuses to undo another's change of the replicas
+        options = ("--reuse-values", f"--set=site.policy.approval={approval}", "--wait")
+        charts.helm("upgrade", "umbel-silo", charts.SILO, "-n", silo, *options, kubeconfig=self.node.kubeconfig)
+
+    def runs_client(self, silo: str) -> bool:
+        return bool(self._pods(silo, f"umbel.dev/job={self.name}"))
+
+    def _pods(self, silo: str, selector: str) -> list[Object]:
+        return self.node.client.listed(f"/api/v1/namespaces/{silo}/pods", selector)
 
     def await_silos(self) -> None:
         self.node.kubectl("wait", "silos", "--all", "--for=condition=Ready", "--timeout=240s", seconds=250)

@@ -35,8 +35,20 @@ JOBS = {
     "config": "values from `config`",
     "continued": "`continueFrom`, on a hub",
 }
+# In mid-round and while its agent is down, a silo denies the job or uninstalls. Later it approves the job again.
+WITHDRAWALS = ("denied", "uninstalled")
 # Each happens to the last of four silos.
-EVENTS = ("none", "fails", "client-killed", "server-killed", "late", "deadline", "outage", "slow-validation")
+EVENTS = (
+    "none",
+    "fails",
+    "client-killed",
+    "server-killed",
+    "late",
+    "deadline",
+    "outage",
+    "slow-validation",
+    *WITHDRAWALS,
+)
 
 TABLE = """
 analysis  simulate   plain      fails
@@ -70,6 +82,14 @@ script    processes  secure     outage
 trainer   processes  continued  outage
 trainer   processes  config     slow-validation
 client    processes  continued  slow-validation
+analysis  processes  plain      denied
+trainer   processes  continued  denied
+client    processes  study      denied
+analysis  processes  plain      uninstalled
+trainer   processes  config     uninstalled
+script    processes  continued  uninstalled
+script    containers secure     denied
+client    containers int4       uninstalled
 analysis  containers plain      late
 script    containers secure     client-killed
 client    containers study      fails
@@ -87,6 +107,10 @@ script    slurm      config     none
 script    slurm      continued  fails
 client    slurm      study      outage
 script    slurm      study      slow-validation
+client    slurm      int4       denied
+script    slurm      study      uninstalled
+script    pods       config     denied
+client    pods       secure     uninstalled
 trainer   pods       plain      deadline
 analysis  pods       secure     server-killed
 script    pods       study      late
@@ -105,6 +129,7 @@ REFUSED = {
     ("run", "continued"): "spec.continueFrom",
 }
 IMPOSSIBLE = {
+    **{(place, event): "there is no agent" for place in ("simulate", "run") for event in WITHDRAWALS},
     ("analysis", "config"): "an analysis has no code of the user's that could read a value",
     ("simulate", "client-killed"): "a virtual silo has no client process",
     ("simulate", "late"): "virtual time stands still while a silo starts",

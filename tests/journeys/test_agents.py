@@ -20,6 +20,7 @@ import pytest
 from agent.federation import Agent, running, slurm_site
 from api.hub import Operator, install
 from commands import umbel
+from ordinary_user import OrdinaryUser
 from umbel_cluster import charts, images
 from umbel_cluster.api import Api, serving
 from umbel_slurm import site as slurm
@@ -48,7 +49,9 @@ class HubWithAgents(Hub):
         self.image_for: Callable[[Object], str] = lambda app: IMAGE
 
     @contextlib.contextmanager
-    def agent(self, silo: str, backend: Object, policy: Object = POLICY, **environment: str) -> Iterator[None]:
+    def agent(
+        self, silo: str, backend: Object, policy: Object = POLICY, user: OrdinaryUser | None = None, **environment: str
+    ) -> Iterator[None]:
         datasets.write(self.data, [silo])
         (self.folder / silo).mkdir()
         access = self.folder / silo / "hub.kubeconfig"
@@ -56,6 +59,10 @@ class HubWithAgents(Hub):
         access.write_text(umbel("silo", "add", silo, "--kubeconfig", self._api.kubeconfig))
         site = {"silo": silo, "policy": policy, "datasets": {silo: {"path": str(self.data / silo), "table": OFFER}}}
         agent = Agent(silo, self.folder / silo, site | backend, [f"--backend={name}" for name in backend], environment)
+        if user is not None:
+            self.folder.chmod(0o711)
+            user.give(agent.folder)
+            agent.within = user.prefix
         self._agents[silo] = agent
         agent.start()
         try:
@@ -66,6 +73,33 @@ class HubWithAgents(Hub):
 
     def ask_agent(self, silo: str, *words: str) -> str:
         return self._agents[silo].ask(*words)
+
+    def stop_agent(self, silo: str) -> None:
+        self._agents[silo].end(signal.SIGKILL)
+
+    def start_agent(self, silo: str) -> None:
+        self._agents[silo].start()
+
+    def uninstall_agent(self, silo: str) -> None:
+        self.ask_agent(silo, "uninstall")
+
+    def set_approval(self, silo: str, approval: str) -> None:
+        agent = self._agents[silo]
+        agent.end()
+        agent.site["policy"] = {**agent.site["policy"], "approval": approval}
+        agent.start()
+
+    def runs_client(self, silo: str) -> bool:
+        if self._podman(silo):
+            listing = [*self._podman(silo), "ps", "--quiet", f"--filter=label=umbel.dev/job={self.name}"]
+            return bool(subprocess.check_output(listing))
+        return bool(running(self._agents[silo].state_dir / "clients" / self.name))
+
+    def _podman(self, silo: str) -> list[str]:
+        """Returns the command that calls the silo's engine as its user; nothing if it has none."""
+        agent = self._agents[silo]
+        container = agent.site.get("process", {}).get("container")
+        return [*agent.within, container["program"]] if container else []
 
     def remove_silo(self, silo: str) -> None:
         umbel("silo", "remove", silo, "--kubeconfig", self._api.kubeconfig)
@@ -92,10 +126,9 @@ class HubWithAgents(Hub):
         return result_in(self.folder / "servers" / model["volume"] / model["path"])
 
     def signal_client(self, silo: str, number: signal.Signals) -> None:
-        container = self._agents[silo].site.get("process", {}).get("container")
-        if container:
+        if self._podman(silo):
             subprocess.run(
-                [container["program"], "kill", "--all", f"--signal={number.name}"], capture_output=True, check=True
+                [*self._podman(silo), "kill", "--all", f"--signal={number.name}"], capture_output=True, check=True
             )
             return
         for pid in running(self._agents[silo].state_dir):
@@ -137,7 +170,7 @@ def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgen
 
 @pytest.fixture(scope="module")
 def center(federation: HubWithAgents) -> Iterator[str]:
-    backend = slurm_site(appPath=[str(CODE)], pollSeconds=1)
+    backend = slurm_site(appPath=[str(CODE)], pollSeconds=1, termSeconds=15)  # so that a stop ends before a gate opens
     with slurm.running("journeys") as site, federation.agent(CENTER, backend, **{**site.environment, "PATH": PATH}):
         federation.await_silos()
         yield CENTER
@@ -145,11 +178,11 @@ def center(federation: HubWithAgents) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A silo that runs each job's image. The others, and the server, run the same files without it."""
+    """A silo that runs each job's image with rootless podman. The others, and the server, run the same files bare."""
     with (
         engines.registry(tmp_path_factory.mktemp("registry")) as registry,
-        engines.engine("podman", tmp_path_factory.mktemp("podman")) as podman,
-        federation.agent(SERVER_ROOM, {"process": {"container": {"program": podman}}}),
+        engines.rootless_podman(tmp_path_factory.mktemp("podman")) as (podman, user),
+        federation.agent(SERVER_ROOM, {"process": {"container": {"program": podman}}}, user=user),
     ):
 
         @functools.cache
@@ -159,7 +192,7 @@ def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFact
                 image = registry.push(images.analysis(), kind)
             else:
                 image = registry.push_code(CODE, f"journeys-{kind}", *(("keras", "jax") if kind == "trainer" else ()))
-            subprocess.run([podman, "pull", "--quiet", image], capture_output=True, check=True)
+            subprocess.run([*user.prefix, podman, "pull", "--quiet", image], capture_output=True, check=True)
             return image
 
         def image_for(app: Object) -> str:

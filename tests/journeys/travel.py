@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import signal
 import time
@@ -10,9 +11,10 @@ from pathlib import Path
 from process.harness import processes
 
 from . import datasets
+from .hub import Hub
 from .local import Simulation
 from .place import Ending, Place
-from .table import Journey, Object
+from .table import WITHDRAWALS, Journey, Object
 
 DEADLINE = "fl_round_deadline_timestamp_seconds"
 OUTAGE_SECONDS = 17  # longer than a round of a few seconds waits for a silo
@@ -26,14 +28,19 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
     *earlier, manifest = journey.manifests(place.silos)
     for each in (*earlier, manifest):
         place.prepare(each)
-    with processes() as started:
+    with processes() as started, contextlib.ExitStack() as stack:
         simulation = Simulation(started, folder / "expected", place.silos)
         _start_expected(journey, simulation)
         try:
             for first in earlier:
                 place.start(first)
                 assert place.ending().outcome == "Complete"
-            _start_with_event(journey, place, manifest)
+            if journey.event in WITHDRAWALS:
+                assert isinstance(place, Hub)
+                stack.enter_context(place.approving_by_hand(place.silos[-1]))
+                _start_and_withdraw(journey, place, manifest)
+            else:
+                _start_with_event(journey, place, manifest)
             _compare(journey, place.ending(), simulation.ending(), place.silos[-1])
         except BaseException:
             print(place.story(), "--- the simulation", simulation.story(), sep="\n")
@@ -72,6 +79,25 @@ def _start_with_event(journey: Journey, place: Place, manifest: Object) -> None:
         else:
             deadline = place.metric(DEADLINE)
             place.until(lambda: place.metric(DEADLINE) > deadline + 1, "another attempt")
+
+
+def _start_and_withdraw(journey: Journey, hub: Hub, manifest: Object) -> None:
+    silo = hub.silos[-1]
+    with datasets.gate(hub.data / silo / _gate_of(journey)) as is_reached:
+        hub.start(manifest)
+        hub.until(is_reached, f"{silo} at its gate")
+        hub.stop_agent(silo)
+        assert hub.runs_client(silo), "a client outlives its agent"
+        if journey.event == "denied":
+            hub.ask_agent(silo, "deny", hub.name)
+        else:
+            hub.uninstall_agent(silo)
+        assert not hub.runs_client(silo)
+    hub.start_agent(silo)
+    refusal = "Denied" if journey.event == "denied" else "ApprovalPending"
+    hub.until(lambda: hub.decision_of(silo) == refusal, "the new agent's refusal")
+    assert not hub.runs_client(silo)
+    hub.approve_at(silo)
 
 
 def _freeze_for_a_while(place: Place, silo: str) -> None:
