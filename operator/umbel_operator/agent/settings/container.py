@@ -27,10 +27,10 @@ def _engine(text: str) -> str:
     return text
 
 
-def _gpu(name: object) -> object:
+def _gpu(name: object) -> str:
     if not isinstance(name, int | str) or not re.fullmatch(r"(0|[1-9]\d*)(:\d+)?|(GPU|MIG)-[0-9a-f-]+", str(name)):
         raise wrong(f"{shown(name)} is not a GPU", "write its number or its UUID, as `nvidia-smi -L` shows them")
-    return name
+    return str(name)
 
 
 def _id_or_file(text: object, as_file: ValidatorFunctionWrapHandler) -> object:
@@ -54,7 +54,7 @@ class ContainerSettings(Part):
         description="Local images by the name that jobs use: a file for Apptainer, or the full ID of an image that "
         "podman or Docker has loaded. An image that is not listed is pulled.",
     )
-    gpus: tuple[Annotated[int | str, BeforeValidator(_gpu)], ...] = Field(
+    gpus: tuple[Annotated[str, BeforeValidator(_gpu)], ...] = Field(
         default=(),
         max_length=64,
         description="The GPUs that jobs and trials may use, by number or by UUID. Default: all of the machine's.",
@@ -79,7 +79,7 @@ class ContainerSettings(Part):
 
     @model_validator(mode="after")
     def _one_choice_of_gpus(self) -> ContainerSettings:
-        if len(set(map(str, self.gpus))) < len(self.gpus):
+        if len(set(self.gpus)) < len(self.gpus):
             raise wrong("lists a GPU twice", "list each once, since two jobs never share one")
         if self.gpus and names_gpus(self.options):
             raise wrong("has gpus, and also options that name GPUs", "take them out of options")

@@ -51,6 +51,4 @@ def confirm_stop(requests: Sequence[ApprovalRequest], state: AgentState, timeout
             f"umbel: your answer is recorded, but this still runs: {'; '.join(still_running)}; {remedy}", err=True
         )
         return exit_codes.FAILED
-    else:
-        click.echo(f"no client of {', '.join(names)} runs now", err=True)
     return exit_codes.DONE

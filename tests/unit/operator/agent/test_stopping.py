@@ -120,7 +120,7 @@ class SiloCluster(Cluster):
 @pytest.mark.parametrize(
     ("may_list", "pods_stop", "code", "message"),
     [
-        (True, True, 0, "no client of digits-1 runs now"),
+        (True, True, 0, ""),
         (True, False, 1, "Pod clients/digits-1-pod"),
         (False, True, 0, "the stop cannot be confirmed"),
     ],
@@ -140,6 +140,7 @@ def test_deny_in_a_cluster(
     monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
     state = AgentState(site_file(), "kubernetes", None, None, HERE)
     assert confirm_stop([replace(REQUEST, name="digits-1", uid="u")], state, None if pods_stop else 0) == code
-    assert message in capsys.readouterr().err
+    error = capsys.readouterr().err
+    assert message in error if message else not error
     assert (cluster.of_client("digits-1") == ["PersistentVolumeClaim"]) == (may_list and pods_stop)
     assert len(cluster.of_client("digits-2")) == 5

@@ -58,7 +58,7 @@ def describe_container(client: FederatedClient, site: SiteFile, folder: Path, co
         cpus=float(parse(limits.get("cpu", "0"))),
         memory=int(parse(limits.get("memory", "0"))),
         gpus=gpus,
-        allowed_gpus=tuple(map(str, process.container.gpus)) if gpus else (),
+        allowed_gpus=process.container.gpus if gpus else (),
         dataset=client.dataset,
         data_paths=tuple(mount.target for mount in data_mounts if mount.read_only),
     )
