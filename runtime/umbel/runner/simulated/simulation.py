@@ -28,6 +28,7 @@ from umbel.report import records
 from umbel.report.units import as_best
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
+from umbel.rounds.warnings import SILOS_MISSING
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
 from umbel.runner.alone.local import with_simulated_trials
@@ -276,6 +277,7 @@ class _Progress:
         self._shown = 0.0
         self._last: records.Record | None = None
         self._initial: records.Record | None = None
+        self._has_shown_missing = False
         self._passing_warnings: set[str] = set()  # those that count only while they hold
         self._best: dict[str, Any] = {}
         self._faults = faults
@@ -394,7 +396,13 @@ class _Progress:
         for warning in self._passing_warnings - passing:
             self._run.facts.warnings.remove(warning)
         self._passing_warnings = passing
-        for warning in view.warnings.values():
+        for kind, warning in view.warnings.items():
+            if kind == SILOS_MISSING and view.phase not in ("Complete", "Failed"):
+                # Its counts change in every round, so it is shown once now, and kept only at the end.
+                if self._faults.show_warnings and not self._has_shown_missing:
+                    self._presenter.note(warning)
+                self._has_shown_missing = True
+                continue
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)
                 if self._faults.show_warnings:
