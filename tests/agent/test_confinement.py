@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,18 +18,20 @@ import yaml
 from agent.federation import UMBEL
 from ordinary_user import ACCOUNT, OrdinaryUser
 from umbel_cluster import base
-from unit.operator.agent.silo import client
+from unit.operator.agent.silo import client, site_file
 
 from umbel_operator.agent.backends.container import runner
 from umbel_operator.agent.backends.container.describe import describe_container
 from umbel_operator.agent.backends.container.spec import NOT_STARTED, SPEC
-from umbel_operator.agent.confinement.probe_result import ProbeResult
+from umbel_operator.agent.backends.slurm.job import SlurmJob
+from umbel_operator.agent.confinement.probe_result import ProbeResult, collect_from_slurm
+from umbel_operator.agent.federatedclient import ServerAddress
 from umbel_operator.agent.settings.site import load
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.timeout(1200)]  # the first test waits for the image
 
 PROXY = "http://nurse:made-up-password@127.0.0.1:9"  # nothing connects to it
-DELETE = "import os; print(dict(os.environ)); os.unlink('/data/a share/scan')"
+DELETE = "import os; os.system('env; cat /proc/1/environ'); os.unlink('/data/a share/scan')"
 
 
 @dataclass
@@ -88,7 +91,7 @@ class Site:
         (self.folder / "site.yaml").write_text(yaml.safe_dump(site))
 
     def check(self, *options: str) -> subprocess.CompletedProcess[str]:
-        return self._run([str(UMBEL), "agent", "check", f"--site={self.folder}/site.yaml", *options])
+        return self.run([str(UMBEL), "agent", "check", f"--site={self.folder}/site.yaml", *options])
 
     def run_job(self, code: str, image: str = "") -> subprocess.CompletedProcess[str]:
         folder = self.state_dir / "clients/job"
@@ -96,14 +99,14 @@ class Site:
         request = client(app={"image": image or self.engine.image, "client": "a:b"})
         spec = describe_container(request, load(self.folder / "site.yaml"), folder, ["python3", "-c", code])
         (folder / SPEC).write_text(spec.text())
-        return self._run(runner.command(folder))
+        return self.run(runner.command(folder))
 
     def verdicts(self) -> dict[str, str]:
         result = ProbeResult.latest(self.state_dir, "named")
         assert result is not None
         return {finding.topic: finding.verdict for finding in result.findings}
 
-    def _run(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+    def run(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
         user = self.engine.user
         if user:
             user.give(self.folder)
@@ -159,6 +162,36 @@ def test_a_second_way_to_the_dataset_refuses_the_job(site: Site) -> None:
     job = site.run_job("print('it has run')")
     assert (job.returncode, job.stdout) == (NOT_STARTED, "")
     assert "the job could change the dataset at /mnt/scans" in job.stderr
+
+
+def test_the_runner_can_tell_a_hung_probe_from_a_slow_engine(site: Site) -> None:
+    (site.folder / "srv/scans/python3").write_text("#!/bin/sh\nexec /bin/sleep 600\n")
+    (site.folder / "srv/scans/python3").chmod(0o755)
+    site.write(options=["--env=PATH=/data"])
+    impatient = f"import {runner.__name__} as runner, sys, umbel.cli.main as cli; runner.SLOW_SECONDS = 1"
+    command = f"{impatient}; runner.PROBE_SECONDS = 0; sys.exit(cli.run(sys.argv[1:]))"
+    check = site.run([sys.executable, "-c", command, "agent", "check", f"--site={site.folder}/site.yaml"])
+    assert (check.returncode, check.stdout.count("the probe in the container does not answer")) == (1, 1)
+
+
+@pytest.mark.parametrize("engine", ["apptainer"], indirect=True)
+@pytest.mark.parametrize("has_second_way", [False, True])
+def test_the_script_of_a_batch_job_probes_its_container(site: Site, has_second_way: bool) -> None:
+    """A shell function stands in for srun, and Python's module `this` for the job."""
+    options = [f"--bind={site.folder}/srv:/mnt"] if has_second_way else []
+    container = {"program": site.engine.program, "images": site.engine.files, "options": options}
+    settings = site_file(datasets={"named": {"path": f"{site.folder}/srv/scans"}}, slurm={"container": container})
+    assert settings.slurm is not None
+    folder = site.state_dir / "clients/job"
+    (folder / "state").mkdir(parents=True)
+    (folder / "token").write_text("t")
+    request = client(app={"image": site.engine.image, "client": "a:b"})
+    script = SlurmJob(request, settings, settings.slurm, ServerAddress("", ""), folder, {}, module="this").script("t")
+    done = site.run(["sh", "-c", 'srun() { shift 3; "$@"; }\n' + script.replace("exec srun", "srun")])
+    collect_from_slurm(folder)
+    expected = (2, "REFUSED", False) if has_second_way else (0, "good", True)
+    assert (done.returncode, site.verdicts()["dataset"], bool(done.stdout)) == expected
+    assert site.verdicts()["secrets"] == "good"
 
 
 @only_rootless
