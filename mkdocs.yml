@@ -149,6 +149,7 @@ nav:
           - hub/platforms.md
           - reference/direct.md
           - reference/slurm.md
+          - reference/confinement.md
           - reference/prometheus.md
       - Analyses:
           - reference/analysis.md
