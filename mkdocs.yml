@@ -119,6 +119,7 @@ nav:
       - silo/data-protection.md
       - silo/series.md
       - silo/audit.md
+      - silo/data-digest.md
       - silo/hpc.md
       - silo/proxy.md
   - Privacy:
@@ -150,6 +151,7 @@ nav:
           - hub/platforms.md
           - reference/direct.md
           - reference/slurm.md
+          - reference/confinement.md
           - reference/prometheus.md
       - Analyses:
           - reference/analysis.md

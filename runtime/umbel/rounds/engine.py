@@ -93,6 +93,7 @@ class Engine:
         unsaved = state.saved.active_seconds - self._saved_seconds
         if not state.unsaved and unsaved < UNSAVED_SECONDS - transitions.CLOCK_ROUNDING:
             return
+        state.note_gone_members()
         if not any(isinstance(action, do.Release | do.Finish) for action in state.actions):
             state.actions.append(do.SaveState())
         state.unsaved = False
@@ -142,6 +143,9 @@ class Engine:
 
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)
+
+    def is_connected(self, silo: str) -> bool:
+        return self._state.membership.is_connected(silo)
 
     def is_member(self, silo: str) -> bool:
         """False for every silo until the list of members is known."""

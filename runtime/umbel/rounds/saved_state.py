@@ -10,9 +10,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
+from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
@@ -70,10 +72,12 @@ class SavedState:
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
     attendance: MissedRounds = field(default_factory=MissedRounds)
+    absences: Absences = field(default_factory=Absences)
     pace: RoundPace = field(default_factory=RoundPace)
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     initial: InitialEvaluation | None = None
+    examples: SavedExamples = field(default_factory=SavedExamples)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
     edits: dict[str, tuple[float, float]] = field(default_factory=dict)  # name: (in the manifest, edited)
     outcome: str = ""
@@ -108,6 +112,7 @@ class SavedState:
         self.planned_updates += len(planned)
         self.returns.observe(outcomes)
         self.partial_work.observe(outcomes)
+        self.absences.note_commit(outcomes.timed_out)
 
     def after_commit(self, attempt: int, planned: Sequence[int], outcomes: RoundOutcomes) -> SavedState:
         """Returns a copy in which the round is committed."""
@@ -142,8 +147,10 @@ class SavedState:
             **({"initial": asdict(self.initial)} if self.initial else {}),
             "partial_work": asdict(self.partial_work),
             "attendance": asdict(self.attendance),
+            "absences": asdict(self.absences),
             "round_seconds": list(self.pace.durations),
             "returns": self.returns.to_json(),
+            **({"data_sizes": list(self.examples)} if self.examples.size else {}),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
             "edits": {name: list(pair) for name, pair in self.edits.items()},
@@ -167,10 +174,12 @@ class SavedState:
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),
             attendance=MissedRounds(**data.get("attendance", {})),
+            absences=Absences(**data.get("absences", {})),
             pace=RoundPace(list(data.get("round_seconds", ()))),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             initial=InitialEvaluation(**data["initial"]) if "initial" in data else None,
+            examples=SavedExamples(*data.get("data_sizes", ())),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},
             edits={name: (pair[0], pair[1]) for name, pair in data["edits"].items()},
         )

@@ -7,10 +7,12 @@ from enum import Enum
 from typing import Any
 
 from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.events import PreflightChanged, StartingChanged
+from umbel.rounds.example_counts import ExampleCounts
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
@@ -57,6 +59,7 @@ class State:
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.membership.test_silos = job.spec.test_silos
         self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
+        self.membership.gone_before_restart = self.saved.absences.gone
         self.apply_timeouts()
         self.phase = Phase.GATHERING
         self.gathering_since = now
@@ -75,6 +78,8 @@ class State:
         self.preflight = PreflightChanged(frozenset(), {})
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
+        self.example_counts = ExampleCounts()
+        self.paying_for_repeats: set[str] = set()  # silos with older clients; see `umbel.rounds.budget`
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
@@ -83,8 +88,52 @@ class State:
         self.actions: list[do.Action] = []
 
     def apply_timeouts(self) -> None:
-        self.membership.timeout = self.settings.timeout
-        self.membership.patience = self.settings.patience
+        """Sets how long absent members are waited for. That follows the settings, the members and the last rounds."""
+        membership = self.membership
+        membership.timeout = self.settings.timeout
+        membership.patience = self.settings.patience
+        membership.waits_a_round = membership.patient and self.asks_every_silo()
+        membership.full_round_seconds = self.saved.absences.full_round_seconds
+        self._forget_lateness_under_shorter_timeouts()
+
+    def _forget_lateness_under_shorter_timeouts(self) -> None:
+        """A timeout that was just raised must not be called too short before a silo has missed it."""
+        saved = self.saved
+        if 0 < saved.absences.timeout < self.settings.timeout:
+            saved.attendance.forget_slow_silos()
+            saved.partial_work.forget_streak()
+        if 0 < saved.absences.evaluation_timeout < self.settings.evaluation_timeout:
+            saved.attendance.late_evaluations_in_a_row = 0
+        saved.absences.timeout = self.settings.timeout
+        saved.absences.evaluation_timeout = self.settings.evaluation_timeout
+
+    def note_examples(self, attempt: Attempt) -> None:
+        members = self.membership
+        # A pool's devices have no lasting names, and only a simulation has more members than a job can list.
+        if self.job.spec.pool is None and members.member_count() <= MAX_SILOS:
+            test_silos = {silo: members.sessions[silo] for silo in members.test_silos & members.sessions.keys()}
+            # A simulation connects its evaluators without counting their examples.
+            examples = {silo: member.examples for silo, member in test_silos.items() if member.examples}
+            examples |= {silo: member.examples for silo, member in attempt.cohort.items()}
+            self.saved.examples = self.example_counts.observe(examples, self.saved.examples)
+
+    def note_attendance(self, attempt: Attempt, outcomes: do.RoundOutcomes, *, commits: bool) -> None:
+        """Counts the silos that a closed attempt lacks. A silo whose script has ended is not one of them."""
+        members = self.membership.quorum_member_count()
+        # The number of updates follows spec.silos, so it includes the listed silos that are no members now.
+        listed = self.settings.updates(members) if self.membership.patient else members
+        self.saved.attendance.note_attempt(outcomes, listed - attempt.ended, commits=commits)
+        answered = attempt.accepted + attempt.ended
+        if commits:
+            self.saved.absences.note_closing(
+                self.saved.active_seconds, lacks_silo=answered < listed, has_every_member=answered >= members
+            )
+
+    def note_gone_members(self) -> None:
+        """Lets the next server know how many members this one has stopped waiting for."""
+        absences = self.saved.absences
+        if self.membership.waits_a_round and self.membership.members is not None and absences.opened_at is not None:
+            absences.gone = self.membership.count_gone(self.now)
 
     def asks_every_silo(self) -> bool:
         """Whether each round is meant to have an update of every member."""

@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TypeVar
 
+from umbel.common.protocol_features import FREE_REPEATS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
@@ -127,7 +128,12 @@ class EngineDriver:
         self.exchange.joined(channel.silo, features)
         self.feed(
             ev.Joined(
-                channel.silo, channel.number, declare.num_examples, declare.reconnected, declare.participations_left
+                channel.silo,
+                channel.number,
+                declare.num_examples,
+                declare.reconnected,
+                declare.participations_left,
+                FREE_REPEATS in features,
             )
         )
 
@@ -218,6 +224,7 @@ class EngineDriver:
                 self.submit(copy)
         if isinstance(action, do.Abandon | do.Release):
             self._saver.round_ended()
+            self._records.note_warnings(self.view())
 
     def _form(self, action: do.SendTask) -> tuple[int, str]:
         """Returns the version of a task's model, and its codec."""

@@ -26,8 +26,10 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
+from umbel.rounds.example_counts import EXAMPLES_CHANGED
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
+from umbel.rounds.warnings import SILOS_MISSING
 from umbel.runner import datasets, final_rows
 from umbel.runner.advice import threshold_text
 from umbel.runner.alone.local import with_simulated_trials
@@ -276,6 +278,7 @@ class _Progress:
         self._shown = 0.0
         self._last: records.Record | None = None
         self._initial: records.Record | None = None
+        self._has_shown_missing = False
         self._passing_warnings: set[str] = set()  # those that count only while they hold
         self._best: dict[str, Any] = {}
         self._faults = faults
@@ -293,6 +296,7 @@ class _Progress:
         view = self._simulator.view()
         is_published = view.gains and self._run.facts.outcome == "Complete"
         origin = replace(self._origin, gains={str(view.round): list(view.gains)} if is_published else {})
+        origin = replace(origin, examples_changed=EXAMPLES_CHANGED in view.warnings)
         write_model_records(self._run, rounds, origin)
 
     def run(self, history: Any) -> SimulationResult:
@@ -394,7 +398,13 @@ class _Progress:
         for warning in self._passing_warnings - passing:
             self._run.facts.warnings.remove(warning)
         self._passing_warnings = passing
-        for warning in view.warnings.values():
+        for kind, warning in view.warnings.items():
+            if kind == SILOS_MISSING and view.phase not in ("Complete", "Failed"):
+                # Its counts change in every round, so it is shown once now, and kept only at the end.
+                if self._faults.show_warnings and not self._has_shown_missing:
+                    self._presenter.note(warning)
+                self._has_shown_missing = True
+                continue
             if warning not in self._run.facts.warnings:
                 self._run.facts.warnings.append(warning)
                 if self._faults.show_warnings:
