@@ -115,9 +115,11 @@ nav:
   - Run a silo:
       - silo/one-machine.md
       - silo/configure-a-silo.md
+      - silo/data.md
       - silo/data-protection.md
       - silo/series.md
       - silo/audit.md
+      - silo/data-digest.md
       - silo/hpc.md
       - silo/proxy.md
   - Privacy:
@@ -149,6 +151,7 @@ nav:
           - hub/platforms.md
           - reference/direct.md
           - reference/slurm.md
+          - reference/confinement.md
           - reference/prometheus.md
       - Analyses:
           - reference/analysis.md
