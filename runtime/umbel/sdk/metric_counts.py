@@ -22,6 +22,14 @@ SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "there are no values, or one is not finite"
 
 
+class NotFinite(ValueError):
+    """A metric has got a NaN or an infinity. Under DP-SGD, that must not fail the evaluation of the other examples."""
+
+
+def _not_finite(name: str) -> NotFinite:
+    return NotFinite(f"umbel.metrics.{name}: {NOT_FINITE}")
+
+
 def input_error(name: str, text: str) -> ValueError:
     return ValueError(f"umbel.metrics.{name}: {text}")
 
@@ -67,7 +75,7 @@ def _same_shape(name: str, labels: Any, outputs: Any) -> tuple[Array, Array]:
 def flat_pair(name: str, labels: Any, outputs: Any) -> tuple[Floats, Floats]:
     one, other = (array.astype(np.float64).ravel() for array in _same_shape(name, labels, outputs))
     if not (np.isfinite(one).all() and np.isfinite(other).all()):
-        raise input_error(name, NOT_FINITE)
+        raise _not_finite(name)
     return one, other
 
 
@@ -95,7 +103,7 @@ def by_class(name: str, labels: Any, predictions: Any, label: Label) -> Pooled:
         cells = confusion.count_pairs(*_same_shape(name, labels, predictions), count)
     except confusion.NotAClass as error:
         remedy = 'turn scores into classes, and with more than two, give label=CLASS or label="macro"'
-        raise (_no_classes(name, count, remedy) if error.finite else input_error(name, NOT_FINITE)) from None
+        raise (_no_classes(name, count, remedy) if error.finite else _not_finite(name)) from None
     one_image = labels.ndim > 2 and len(labels) == 1
     binary_mean = label in ("macro", "foreground") and all(max(divmod(key, CLASSES)) < 2 for key in cells)
     if binary_mean and not one_image:
@@ -156,7 +164,7 @@ def one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Poole
         remedy = "with label=, give one class and one row of probabilities for each example"
         raise input_error(name, f"the shapes are {labels.shape} and {scores.shape}; {remedy}")
     if not (labels.size and np.isfinite(labels).all() and np.isfinite(scores).all()):
-        raise input_error(name, NOT_FINITE)
+        raise _not_finite(name) if labels.size else input_error(name, NOT_FINITE)
     count = scores.shape[1]
     labels = _classes(name, labels.ravel(), count, "give a column of probabilities for each class")
     if isinstance(label, int | np.integer) and 0 <= label < count:

@@ -27,6 +27,7 @@ from umbel.privacy import counts
 from umbel.privacy.counts import ACCURACY
 from umbel.sdk import pooled
 from umbel.sdk.bounded_counts import BoundedCounts
+from umbel.sdk.metric_counts import NotFinite
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
 
@@ -47,6 +48,11 @@ NOT_COUNTED = (
 NO_MEAN = (
     "no held-out example has a value for {name}, so this silo sends only noise for it; return a plain number, "
     "`umbel.metrics.mean` or `dice_by_case`"
+)
+NOT_FINITE = Remark(
+    "held-out example not finite",
+    "`umbel.metrics` has got a value that is not finite; such a held-out example counts as wrong in the accuracy, and "
+    "not at all in other metrics; look for NaN in the data",
 )
 MEAN_REMEDY = (
     "widen its range if that clips values, and return a mean over examples, such as the MSE in place of its root"
@@ -85,12 +91,17 @@ def evaluate_per_example(
     rows = 0
     checked_means = set[tuple[str, bool]]()
     returned = {}
+    skipped = set[Remark]()
     evaluate = partial(_call_evaluate, evaluate, [*counts.SIZES, *wanted])
     for unit in _split_into_units(held_out, persons):
         units = units + 1
         rows = rows + len(unit)
         for example in unit:
-            returned = evaluate(example(COPIES))
+            try:
+                returned = evaluate(example(COPIES))
+            except NotFinite:  # a failure would tell the hub of this one row
+                skipped.add(NOT_FINITE)
+                continue
             for name, example_counts in _convert_to_counts(returned, wanted):
                 # A check costs further calls, so it is made only with the first example that suits it.
                 if name in counts.SIZES and name != ACCURACY and name not in by_row:
@@ -114,7 +125,7 @@ def evaluate_per_example(
     values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
     messages = {name: NOT_COUNTED if name in counts.SIZES else NO_MEAN for name in totals if name not in by_row}
     uncounted = (Remark(f"{name} not counted", message.format(name=name)) for name, message in messages.items())
-    metrics.remarks = (*uncounted, *_compare_with_plain_evaluation(evaluate, held_out, values, wanted))
+    metrics.remarks = (*skipped, *uncounted, *_compare_with_plain_evaluation(evaluate, held_out, values, wanted))
     return metrics
 
 
