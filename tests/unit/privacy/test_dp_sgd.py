@@ -364,3 +364,11 @@ def test_an_audit_stays_below_the_claim_unless_the_protection_is_broken(fault, m
         silo = counting(torch.tensor([[planted], [0.0], [0.0], [0.0]]), 3)
         found.append(np.array([silo.fit(limits=limits, secret=True)["weight"].item() for _ in range(150)]))
     assert (least_epsilon(*found, 1e-5) > 1) == bool(fault)
+
+
+def test_the_last_digits_of_a_noisy_gradient_do_not_show_that_it_was_zero(monkeypatch):
+    monkeypatch.setattr(probe.Probe, "run", lambda *_: False)  # the loss is a sum
+    silo = counting(torch.zeros(4, 1), 3)
+    weights = np.array([silo.fit(limits=[Allowance.of(1, 1e-5)], secret=True)["weight"].item() for _ in range(10)])
+    assert weights.any()
+    assert not np.fmod(weights, 2.0**-14).any()
