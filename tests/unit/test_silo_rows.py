@@ -94,7 +94,7 @@ def test_warnings_name_the_silo_the_cause_and_the_remedy() -> None:
     ]
     code, memory, pending = warnings(rows)
     assert code.startswith("the job's code failed in c (KeyError in client.py, line 12), and the job ended without its")
-    assert memory == "d ran out of memory; use smaller batches, or give the client more memory"
+    assert memory.startswith("d ran out of memory or had a process killed; if there is no other cause, use smaller")
     assert pending.startswith("the job ended without e: the approval was still pending; ask")
 
 

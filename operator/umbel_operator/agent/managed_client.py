@@ -17,7 +17,7 @@ GOING_SECONDS = 2.0  # how often an object that is being deleted is checked
 
 GAVE_UP = {  # the reason and the message of the condition Ready
     CODE: ("CodeFailed", "the job's code failed before the client could take part; its log in the silo says why"),
-    MEMORY: ("OutOfMemory", "the client runs out of memory; raise it in spec.silos[].resources"),
+    MEMORY: ("OutOfMemory", "the client runs out of memory or is killed; check its memory in spec.silos[].resources"),
     DATA: ("DataNotUsable", "the silo's data is missing, empty or not as the job declares; its log says which"),
     POLICY: ("Refused", "the client refuses a job that is not as the silo has approved it; its log says why"),
 }

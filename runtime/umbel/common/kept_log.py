@@ -13,12 +13,23 @@ from pathlib import Path
 SERVER = "server.log"
 CLIENT = "client.log"
 MAX_BYTES = 4 << 20  # a larger file is renamed, and a new one begins; the volume is needed for models
+SPARE_BYTES = 256 << 10
 DRAIN_SECONDS = 2.0  # a child process that lives on keeps its pipe open
 
 
 def parts(name: str) -> tuple[str, str]:
     """Returns the names of a log's files, the older one first."""
     return f"{name}.1", name
+
+
+def reserve_room(path: Path) -> None:
+    """Sets some room aside, so that the log can still say that the volume is full."""
+    with contextlib.suppress(OSError):
+        _spare_file(path).write_bytes(os.urandom(SPARE_BYTES))  # zeros might be compressed
+
+
+def _spare_file(path: Path) -> Path:
+    return path.with_name(f".{path.name}.spare")
 
 
 @contextlib.contextmanager
@@ -46,11 +57,18 @@ class _File:
     def append(self, block: bytes) -> None:
         with self._lock, contextlib.suppress(OSError):  # on a full disk the copy has gaps, but the job goes on
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with self._path.open("ab") as file:
-                file.write(block)
-                full = file.tell() > MAX_BYTES
-            if full:
-                self._path.replace(self._path.with_name(parts(self._path.name)[0]))
+            try:
+                self._write(block)
+            except OSError:
+                _spare_file(self._path).unlink()
+                self._write(block)
+
+    def _write(self, block: bytes) -> None:
+        with self._path.open("ab") as file:
+            file.write(block)
+            full = file.tell() > MAX_BYTES
+        if full:
+            self._path.replace(self._path.with_name(parts(self._path.name)[0]))
 
 
 @contextlib.contextmanager

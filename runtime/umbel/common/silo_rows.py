@@ -50,7 +50,10 @@ MOST_FAILURES = 5  # warnings about different exceptions
 ASK_FOR_LOG = "ask the silo's administrator for the client's log"
 FAILED = {  # what happened, and what to do
     CODE: ("the job's code failed in {}", f"correct the code, or {ASK_FOR_LOG}"),
-    MEMORY: ("{} ran out of memory", "use smaller batches, or give the client more memory"),
+    MEMORY: (  # nobody tells a process why it is killed
+        "{} ran out of memory or had a process killed",
+        "if there is no other cause, use smaller batches, or give the client more memory",
+    ),
     DATA: ("the data of {} does not fit the job", ASK_FOR_LOG),
     POLICY: ("the rules of {} forbid what the job asks for", "ask the silo's administrator which rule it is"),
     MODEL: (

@@ -126,6 +126,8 @@ class Attempt(TrainingTask):
     continues: bool = False
     ended: int = 0  # members whose script has ended
     closing: int = 0  # accepted updates from after the loop of a script
+    best_rounds: list[int] = field(default_factory=list)  # those that these updates name
+    by_trainer: bool = False  # a trainer has loaded their weights by itself
     is_ending: bool = False  # it follows the last round, only so that the scripts run to their ends
 
     def __post_init__(self) -> None:
@@ -173,7 +175,10 @@ class Attempt(TrainingTask):
 
     def accept(self, event: UpdateArrived) -> None:
         self.accepted += 1
-        self.closing += event.closing
+        if event.closing:
+            self.closing += 1
+            self.best_rounds.append(event.best_round)
+            self.by_trainer |= event.by_trainer
         self.accepted_examples += self.cohort[event.silo].examples
         self.finish(event.silo, MemberProgress.PARTIAL if event.partial else MemberProgress.FULL)
         if event.steps_planned > 0:

@@ -84,6 +84,8 @@ class UpdateArrived:
     closing: bool = False
     lost_rounds: int = 0
     columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
+    best_round: int = 0  # with ``by_trainer``: see `umbel.rounds.scripts`
+    by_trainer: bool = False
 
     @property
     def partial(self) -> bool:

@@ -263,7 +263,7 @@ def _on_committed(state: State, event: ev.Committed) -> None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
     state.saved.unchanged += not event.changed
-    state.saved.closed_unchanged = state.saved.is_closed and not event.changed
+    state.saved.closed_unchanged = state.saved.is_closed and not (event.changed or attempt.by_trainer)
     state.takes_closing = None
     state.evaluate_at_once = True
     state.required_cohort = frozenset()

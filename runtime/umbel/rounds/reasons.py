@@ -27,6 +27,7 @@ SILO_REFUSED: Final = "SiloRefused"
 # Why an attempt was abandoned, with the model unchanged.
 QUORUM_NOT_REACHED: Final = "QuorumNotReached"  # at the deadline
 QUORUM_LOST: Final = "QuorumLost"  # before it, because too few members are left
+FAILED_AFTER_LOOP: Final = "FailedAfterLoop"  # scripts have failed after their training; also why one has declined
 TOO_FEW_EXAMPLES: Final = "TooFewExamples"
 SUSPENDED: Final = "Suspended"
 JOB_ENDED: Final = "JobEnded"

@@ -34,6 +34,10 @@ SAME_CLOSING = (
     "that Umbel was given, as by load_state_dict, and not into a new one"
 )
 NOT_CLOSED = "the closing round was left out, since too few scripts left their loops together"
+# These follow the number of such silos.
+_NO_BEST = "had lost the best weights in a restart, or had missed their round"
+CLOSED_WITHOUT = f"{_NO_BEST}; the job's model is the best one of the other silos"
+BEST_LOST = f"{_NO_BEST}, so the job's model is the last one; spec.model.keep lets the server keep the best"
 # Said only at the end, and of no silo by name, since nobody may learn what a silo did in a particular round.
 RESUMED = "at least one silo has resumed its script from a checkpoint, which changes nothing if its `keep` is complete"
 _RESUMED_IN_0_5 = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
@@ -41,7 +45,8 @@ CONTINUED = (
     "the scripts have gone on with the earlier job's optimizers and schedules, which keep their settings, such as a "
     "learning rate, whatever this job's arguments say"
 )
-WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, NOT_CLOSED, SAME_CLOSING, RESUMED, _RESUMED_IN_0_5)
+_OF_CLOSING = (NOT_CLOSED, SAME_CLOSING, CLOSED_WITHOUT, BEST_LOST)
+WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, *_OF_CLOSING, RESUMED, _RESUMED_IN_0_5)
 
 
 @dataclass(slots=True)
@@ -66,6 +71,7 @@ class SavedState:
     closing_asked: bool = False  # a script has sent an update after its loop
     closing_round: int = 0  # the one whose updates are such; it may still await its commit
     closed_unchanged: bool = False  # the closing round has not changed the model
+    without_best: int = 0  # silos whose closing updates did not have the best weights
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
@@ -137,6 +143,7 @@ class SavedState:
             **({"lost_rounds": self.lost_rounds} if self.lost_rounds else {}),
             **({"closing_round": self.closing_round} if self.closing_asked else {}),
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
+            **({"without_best": self.without_best} if self.without_best else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             **({"initial": asdict(self.initial)} if self.initial else {}),
@@ -163,6 +170,7 @@ class SavedState:
             closing_asked="closing_round" in data,
             closing_round=data.get("closing_round", 0),
             closed_unchanged=data.get("closed_unchanged", False),
+            without_best=data.get("without_best", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),

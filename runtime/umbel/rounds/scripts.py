@@ -6,32 +6,72 @@ A quorum of finished scripts is enough.
 
 A script may send its weights once more after its loop. Such a closing update is never averaged with an ordinary one,
 as from a silo that lags. An attempt with both is repeated with one kind. No round follows a closing one.
+
+A trainer's best weights are an earlier global model, and its closing update names that model's round. A silo that has
+missed the best round names another one, and a silo that has lost the weights says so. Neither is averaged with the best
+weights, since nobody would have validated the result.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+
+from umbel.common.closing import LOST_BEST
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
 from umbel.rounds.attempt import DONE, NOT_ELIGIBLE, Attempt, MemberProgress
 from umbel.rounds.events import UpdateArrived
-from umbel.rounds.saved_state import TOO_FEW, UNFINISHED
+from umbel.rounds.saved_state import BEST_LOST, CLOSED_WITHOUT, NOT_CLOSED, TOO_FEW, UNFINISHED, SavedState
 from umbel.rounds.state import State
 
 NO_NEW_ROUND = "; the loop of a job with spec.continueFrom also has the earlier job's epochs, so raise their number"
 
 
 def separate_closing(state: State, attempt: Attempt) -> bool:
-    """Returns whether the attempt has both kinds of updates. If so, the next one takes only the more frequent."""
-    if not (state.settings.has_script and 0 < attempt.closing < attempt.accepted):
+    """Returns whether the attempt has several kinds of updates. If so, the next one takes only the most frequent."""
+    if not (state.settings.has_script and attempt.closing):
         return False
-    state.takes_closing = 2 * attempt.closing >= attempt.accepted
-    return True
+    if attempt.closing < attempt.accepted:
+        state.takes_closing = 2 * attempt.closing >= attempt.accepted
+        return True
+    votes = Counter(filter(None, attempt.best_rounds))
+    if len(votes) > 1:
+        state.takes_best_round = max(sorted(votes), key=votes.__getitem__)  # in a tie, the earliest
+    return len(votes) > 1
 
 
 def excludes_update(state: State, event: UpdateArrived) -> bool:
     """Whether an update comes after the closing round, or is of the wrong kind. Its script then counts as ended."""
     state.saved.closing_asked |= event.closing
-    return state.saved.is_closed or state.takes_closing not in (None, event.closing)
+    if state.saved.is_closed or state.takes_closing not in (None, event.closing):
+        return True
+    has_other_best = event.best_round != 0 and state.takes_best_round not in (0, event.best_round)
+    if not (event.closing and (has_other_best or event.best_round == LOST_BEST)):
+        return False
+    state.without_best.add(event.silo)
+    state.saved.without_best = max(state.saved.without_best, len(state.without_best))
+    return True
+
+
+def describe_closing(saved: SavedState) -> str:
+    """Returns what the message of a Complete job adds if its closing round has not gone as asked."""
+    if saved.without_best:
+        silos = "1 silo" if saved.without_best == 1 else f"{saved.without_best} silos"
+        return f"; {silos} {CLOSED_WITHOUT if saved.is_closed else BEST_LOST}"
+    return f"; {NOT_CLOSED}" if saved.closing_asked and not saved.is_closed else ""
+
+
+def have_failed_after_loop(attempt: Attempt) -> bool:
+    """Whether an attempt was no training at all, and has only found that the code after the scripts' loops fails."""
+    has_failed = any(member.reason == reasons.FAILED_AFTER_LOOP for member in attempt.cohort.values())
+    return has_failed and attempt.accepted == attempt.closing
+
+
+def describe_failure_after_loop(saved: SavedState) -> str:
+    return (
+        f"the training has ended after {saved.committed} rounds, and their model is saved, but the script has then "
+        f"failed after its loop, {saved.abandoned} times in a row"
+    )
 
 
 def defer_completion(state: State, end: do.Finish | None) -> do.Finish | None:
@@ -73,7 +113,7 @@ def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
             message += f"; {unfinished} of {silos} scripts {UNFINISHED}"
         return do.Finish("Complete", reason, message)
     all_ended = attempt.ended == silos
-    if all_ended:
+    if all_ended or saved.without_best:  # `describe_closing` then explains why the others were too few
         message = f"the scripts have ended after {saved.committed} rounds"
     else:
         others = f"are {TOO_FEW}" if attempt.accepted else UNFINISHED

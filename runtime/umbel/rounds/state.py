@@ -80,6 +80,8 @@ class State:
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
         self.required_cohort: frozenset[str] = frozenset()  # see `CohortBound`
         self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
+        self.takes_best_round = 0  # the one that closing updates have to name, once they have named several
+        self.without_best: set[str] = set()  # the silos whose closing updates did not have the best weights
         self.actions: list[do.Action] = []
 
     def apply_timeouts(self) -> None:

@@ -23,13 +23,14 @@ from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_coh
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import CONTINUED, NOT_CLOSED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED
+from umbel.rounds.saved_state import CONTINUED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
 
 DECLINED = {  # by the protocol's names of the reasons
-    MEMORY: "the client ran out of memory: use smaller batches, or give it more memory",
+    MEMORY: "the client ran out of memory or was killed: if its log shows no other cause, give it more memory",
+    reasons.FAILED_AFTER_LOOP: "the code after the script's loop raised: see the client's log",
     DATA: "the data does not fit the job: see the client's log",
     "DECLINE_ERROR": "the client's code raised, or returned what cannot be sent: see the client's log",
     "DECLINE_UNSUPPORTED": "the client cannot do what the job asks for: see its log",
@@ -79,8 +80,8 @@ def _finish_job(state: State, end: do.Finish) -> None:
         saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
     if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
-    if end.outcome == "Complete" and saved.closing_asked and not saved.is_closed:
-        saved.message += f"; {NOT_CLOSED}"
+    if end.outcome == "Complete":
+        saved.message += scripts.describe_closing(saved)
     if end.outcome == "Complete" and saved.closed_unchanged:
         saved.message += f"; {SAME_CLOSING}"
     if end.outcome == "Complete" and saved.resumed:
@@ -320,7 +321,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if verdict.commit and scripts.separate_closing(state, attempt):
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:
-        state.saved.some_ended += attempt.ended > 0
+        state.saved.some_ended += attempt.ended > len(state.without_best)
         state.saved.closing_round = attempt.round if attempt.closing else 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
@@ -333,6 +334,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if state.end is None and scripts.have_ended(state, attempt):
         state.end = scripts.decide_end(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
+    if scripts.have_failed_after_loop(attempt):
+        return abandon(state, attempt, reasons.FAILED_AFTER_LOOP, outcomes, counted=True)
     # Under maxParticipations, other devices can take the place of those that have spent their budgets.
     budgets_end_job = state.settings.noise is not None and not state.settings.max_participations
     if state.end is None and budgets_end_job and attempt.failed_by_budgets():
@@ -366,6 +369,8 @@ def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutco
     saved.abandoned += 1
     if saved.abandoned >= state.settings.max_consecutive_abandoned and state.end is None:
         message = f"round {attempt.round} was abandoned {saved.abandoned} times in a row, the last time: {reason}"
+        if reason == reasons.FAILED_AFTER_LOOP:
+            message = scripts.describe_failure_after_loop(saved)
         causes = failure_causes(state.job, attempt, outcomes)
         if causes:
             message += f" ({causes})"
@@ -403,7 +408,8 @@ def _has_unspent_evaluators(state: State) -> bool:
 def _evaluation_due(state: State) -> bool:
     every = state.settings.evaluate_every
     committed = state.saved.committed
-    return state.settings.may_evaluate and (committed % every == 0 or committed >= state.settings.total)
+    is_last = committed >= state.settings.total or state.saved.is_closed
+    return state.settings.may_evaluate and (committed % every == 0 or is_last)
 
 
 def _initial_evaluation_due(state: State) -> bool:

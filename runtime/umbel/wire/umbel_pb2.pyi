@@ -300,18 +300,20 @@ class Heartbeat(_message.Message):
     def __init__(self) -> None: ...
 
 class Decline(_message.Message):
-    __slots__ = ("round", "attempt", "phase", "reason", "failure")
+    __slots__ = ("round", "attempt", "phase", "reason", "after_loop", "failure")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    AFTER_LOOP_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     round: int
     attempt: int
     phase: Phase
     reason: DeclineReason
+    after_loop: bool
     failure: Failure
-    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
+    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., after_loop: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Stored(_message.Message):
     __slots__ = ()
@@ -559,7 +561,7 @@ class UpdateFrame(_message.Message):
     def __init__(self, header: _Optional[_Union[UpdateHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ...) -> None: ...
 
 class UpdateHeader(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "lost_rounds", "offset")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "best_round", "by_trainer", "lost_rounds", "offset")
     class ScalarsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -583,6 +585,8 @@ class UpdateHeader(_message.Message):
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     RESUMED_FIELD_NUMBER: _ClassVar[int]
     CLOSING_FIELD_NUMBER: _ClassVar[int]
+    BEST_ROUND_FIELD_NUMBER: _ClassVar[int]
+    BY_TRAINER_FIELD_NUMBER: _ClassVar[int]
     LOST_ROUNDS_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
@@ -601,9 +605,11 @@ class UpdateHeader(_message.Message):
     columns: _containers.RepeatedScalarFieldContainer[str]
     resumed: bool
     closing: bool
+    best_round: int
+    by_trainer: bool
     lost_rounds: int
     offset: int
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., lost_rounds: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., best_round: _Optional[int] = ..., by_trainer: bool = ..., lost_rounds: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Held(_message.Message):
     __slots__ = ("offset",)

@@ -18,6 +18,7 @@ from umbel.manifest.fields.config import Settings
 from umbel.privacy.terms import CENSUS, COUNTS_PARTICIPATIONS
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.sdk.data_names import COLUMNS
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
@@ -187,4 +188,6 @@ class TrainingSession(MemberSession):
         if failure:
             self._sessions.silos.failed(self._silo, EVALUATION if evaluation else TRAINING, failure)
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
+        if decline.after_loop and not evaluation:
+            reason = FAILED_AFTER_LOOP
         self._driver.feed(ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason))

@@ -185,6 +185,8 @@ class UpdateReceiver:
             scalars={},
             resumed=header.resumed,
             closing=header.closing,
+            best_round=header.best_round,
+            by_trainer=header.by_trainer,
             lost_rounds=header.lost_rounds,
             columns=tuple(header.columns),
         )
@@ -219,6 +221,8 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         cut_short=header.cut_short,
         resumed=header.resumed,
         closing=header.closing,
+        best_round=header.best_round,
+        by_trainer=header.by_trainer,
         lost_rounds=header.lost_rounds,
         columns=tuple(header.columns),
         gradients=header.gradients,
