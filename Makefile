@@ -24,7 +24,7 @@ SETUP := hack/setup pyproject.toml constraints.txt
 .venv/.test: $(SETUP) operator/pyproject.toml
 	@hack/setup test
 
-.venv/.frameworks: $(SETUP) operator/pyproject.toml hack/flower.txt hack/trl.txt
+.venv/.frameworks: $(SETUP) operator/pyproject.toml hack/flower.txt hack/trl.txt hack/libraries.txt
 	@hack/setup frameworks
 
 # The demo takes variables only from the command line. A KUBECONFIG in the environment may be a production cluster.

@@ -1,0 +1,30 @@
+"""Makes the calls of a trainer's callbacks, without the seconds that the import of a framework takes.
+
+Its one weight is the number of the epoch. At its end it loads that of the epoch which its data names by a file
+`best-N`. If there is none, its best checkpoint is missing.
+"""
+
+import sys
+from pathlib import Path
+
+import numpy as np
+
+from umbel import script
+from umbel.script.trainers import TrainerRun
+from umbel.script.weights import TreeWeights
+
+best = next(Path(sys.argv[1]).glob("best-*"), Path("missing"))
+model = {"level": np.zeros(1)}
+run = TrainerRun(script._run.hand_over(), is_test_silo=False, examples=None, held_out=None, steps=None, keep=())
+script._run = run
+run.closes_by = "load_best_model_at_end"
+run.best.list_paths = lambda: [str(best)]
+with run.fitting("train"):
+    run.start(TreeWeights(model), 16)
+    for _ in range(3):
+        run.begin_round(1)
+        model["level"] += 1
+        run.end_round()
+    if best.exists():
+        model["level"][:] = int(best.name[-1])
+run.report_final(lambda: 16, {"eval_loss": model["level"].item()})

@@ -1,0 +1,3 @@
+data: ???
+epochs: 2
+hydra: {job: {chdir: true}}

@@ -1,0 +1,69 @@
+"""What a job says about the ends of its scripts: a silo without the best weights, and a failure after the loop."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from commands import umbel
+
+from .study import SMALL, Study
+
+pytestmark = pytest.mark.process
+
+OF_THE_OTHERS = "1 silo had lost the best weights in a restart, or had missed their round; the job's model is the best"
+THE_LAST = "had lost the best weights in a restart, or had missed their round, so the job's model is the last one"
+FAILS_AT_ITS_END = """
+import numpy as np
+from umbel import script
+
+model = {"w": np.zeros(1)}
+for epoch in script.rounds(range(2), model, examples=20):
+    model["w"] += 1
+raise KeyError("test set")
+"""
+
+
+@pytest.mark.parametrize(
+    ("place", "best", "quorum", "level", "said"),
+    [
+        ("simulate", "11-", 2, 1, OF_THE_OTHERS),
+        ("simulate", "311", 2, 1, OF_THE_OTHERS),
+        ("simulate", "1-", 2, 3, f"1 silo {THE_LAST}"),
+        ("simulate", "--", 2, 3, f"2 silos {THE_LAST}"),
+        ("simulate", "33", 2, 3, ""),
+        ("run", "13", 2, 3, f"1 silo {THE_LAST}"),
+        ("masked", "111-", 3, 1, OF_THE_OTHERS),
+    ],
+)
+def test_best_and_last_weights_are_never_averaged(
+    place: str, best: str, quorum: int, level: int, said: str, tmp_path: Path
+) -> None:
+    """``best``: for each silo its best epoch, or a dash if it has lost the checkpoint."""
+    study = Study(tmp_path, [1] * len(best))
+    for silo, epoch in zip(study.data, best, strict=True):
+        if epoch != "-":
+            study.mark(silo, f"best-{epoch}")
+    privacy = {"secureAggregation": "Quorum"} if place == "masked" else SMALL
+    spec: dict[str, Any] = {"rounds": {"total": 9, "quorum": quorum}, "privacy": privacy}
+    start = study.simulate if place == "simulate" else study.run
+    run = start("closing_trainer.py", "{data}", evaluation={"everyRounds": 3}, **spec)
+    assert (run.outcome, run.model["level"].item()) == ("Complete", pytest.approx(level))
+    warnings = "\n".join(json.loads((run.path / "run.json").read_text())["warnings"])
+    assert said in warnings if said else not warnings
+    assert "differ in length" not in warnings
+    if THE_LAST not in said:
+        assert run.metrics == {"loss": pytest.approx(level)}
+
+
+@pytest.mark.parametrize("command", ["simulate", "run"])
+def test_a_failure_after_the_loop_is_called_that(command: str, tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "train.py").write_text(FAILS_AT_ITS_END)
+    with contextlib.chdir(study.folder):
+        said = umbel(command, study.manifest("train.py", rounds={"total": 9, "maxConsecutiveAbandoned": 2}), fails=True)
+    assert "the training has ended after 2 rounds" in said
+    assert "round 3 was abandoned" not in said
