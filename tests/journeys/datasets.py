@@ -23,6 +23,7 @@ def write(folder: Path, silos: Sequence[str]) -> None:
         (folder / silo).mkdir(parents=True, exist_ok=True)
         np.savetxt(folder / silo / "rows.csv", rows_of(number), "%.3f", ",", header="x,z", comments="")
         (folder / silo / "fails").unlink(missing_ok=True)
+        (folder / silo / "saves").unlink(missing_ok=True)
 
 
 def spoil(dataset: Path, code: str) -> None:

@@ -42,6 +42,9 @@ class LocalRun(Place):
         initial_loss = json.loads(initial.read_text())["evaluate"]["loss"] if initial.exists() else None
         return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result, initial_loss)
 
+    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+        return self.run.path / "silos" / silo / "state/umbel-work"
+
     def signal_client(self, silo: str, number: signal.Signals) -> None:
         self.run.client(silo).send_signal(number)
 

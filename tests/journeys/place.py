@@ -49,6 +49,10 @@ class Place(ABC):
     @abstractmethod
     def signal_client(self, silo: str, number: signal.Signals) -> None: ...
 
+    @abstractmethod
+    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+        """Returns a folder with the files that the job's code has saved in this silo."""
+
     def kill_client(self, silo: str) -> None:
         self.signal_client(silo, signal.SIGKILL)
 

@@ -76,6 +76,10 @@ class HubWithPods(Hub):
         self.as_author("model", "get", self.name, "-o", out)
         return result_in(out / "result.json" if out.is_dir() else out)
 
+    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+        umbel("agent", "files", self.name, "-o", new_folder, "--kubeconfig", self.node.kubeconfig, "--namespace", silo)
+        return new_folder
+
     def signal_client(self, silo: str, number: signal.Signals) -> None:
         (pod,) = self.node.client.listed(f"/api/v1/namespaces/{silo}/pods", f"umbel.dev/job={self.name}")
         _kill(self.node.processes(silo, pod["metadata"]["name"], "client"), number)

@@ -158,6 +158,8 @@ class Journey(NamedTuple):
         self._add_code(spec, rounds)
         self._add_job(spec)
         self._add_event(spec)
+        if self.keeps_files:
+            spec["app"]["keepFiles"] = True
         if self.evaluates_initial:
             spec["evaluation"] = {"initial": True}
         return spec
@@ -205,6 +207,12 @@ class Journey(NamedTuple):
     @property
     def evaluates_initial(self) -> bool:
         return self.code in ("client", "trainer") and self.event in ("none", "server-killed")
+
+    @property
+    def keeps_files(self) -> bool:
+        """These journeys have each kind of training code, each place, and clients that are killed."""
+        trains = self.code != "analysis" and self.job != "continued"
+        return trains and self.event in ("none", "client-killed", "slow-validation")
 
     @property
     def lacks_a_silo(self) -> bool:

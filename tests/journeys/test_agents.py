@@ -67,6 +67,10 @@ class HubWithAgents(Hub):
     def ask_agent(self, silo: str, *words: str) -> str:
         return self._agents[silo].ask(*words)
 
+    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+        self.ask_agent(silo, "files", self.name, "-o", str(new_folder))
+        return new_folder
+
     def remove_silo(self, silo: str) -> None:
         umbel("silo", "remove", silo, "--kubeconfig", self._api.kubeconfig)
 

@@ -23,6 +23,8 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
     datasets.write(place.data, place.silos)
     if journey.event == "fails":
         datasets.spoil(place.data / place.silos[-1], journey.code)
+    if journey.keeps_files:
+        (place.data / place.silos[-1] / "saves").touch()
     *earlier, manifest = journey.manifests(place.silos)
     for each in (*earlier, manifest):
         place.prepare(each)
@@ -35,6 +37,9 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
                 assert place.ending().outcome == "Complete"
             _start_with_event(journey, place, manifest)
             _compare(journey, place.ending(), simulation.ending(), place.silos[-1])
+            if journey.keeps_files:
+                saved = place.fetch_files(place.silos[-1], folder / "files")
+                assert [(saved / f"round-{number}.txt").read_text() for number in (1, 2, 3)] == ["1", "2", "3"]
         except BaseException:
             print(place.story(), "--- the simulation", simulation.story(), sep="\n")
             raise

@@ -18,6 +18,8 @@ def halves(folder, names):
 def begin_round(folder, number):
     if Path(folder, "fails").exists():
         raise KeyError("stage")
+    if Path(folder, "saves").exists():
+        Path(f"round-{number}.txt").write_text(str(number))
     reach(folder, f"round-{number}")
 
 
