@@ -40,12 +40,16 @@ def test_baselines_equal_plain_runs(tmp_path: Path) -> None:
     np.save(pooled / "rows.npy", np.concatenate([half[part] for part in (0, 1) for half in halves]))
     said = compare(study, f"--data=all={pooled}")
     assert ["job-local", MISSING] in [line.split()[:2] for line in said.splitlines()]
-    assert NO_SITES in said
+    assert NO_SITES not in said
     *alone, central = (
         study.alone(*(word.replace("{data}", str(path)) for word in STOPPING))
         for path in (*study.data.values(), pooled)
     )
     assert len(alone[0]["seen"]) != len(alone[1]["seen"])
+    for silo, plain in zip(study.data, alone, strict=True):
+        (row,) = (line.split()[3:5] for line in said.splitlines() if line.startswith(f"job-local {silo} "))
+        at_sites = [np.mean((rows[:, :3] @ plain["w"] - rows[:, 3]) ** 2) for _, rows in halves]
+        assert list(map(float, row)) == pytest.approx(at_sites, rel=1e-3)
     local, sizes = study.folder / "out/job-local", [len(half[1]) for half in halves]
     assert len(losses(local)) == max(len(plain["seen"]) for plain in alone)
     assert losses(local)[-1] == pytest.approx(np.average([plain["seen"][-1, 0] for plain in alone], weights=sizes))

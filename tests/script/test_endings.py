@@ -50,7 +50,7 @@ def test_best_and_last_weights_are_never_averaged(
     privacy = {"secureAggregation": "Quorum"} if place == "masked" else SMALL
     spec: dict[str, Any] = {"rounds": {"total": 9, "quorum": quorum}, "privacy": privacy}
     start = study.simulate if place == "simulate" else study.run
-    run = start("closing_trainer.py", "{data}", evaluation={"everyRounds": 3}, **spec)
+    run = start("closing_trainer.py", "{data}", **spec)
     assert (run.outcome, run.model["level"].item()) == ("Complete", pytest.approx(level))
     warnings = "\n".join(json.loads((run.path / "run.json").read_text())["warnings"])
     assert said in warnings if said else not warnings

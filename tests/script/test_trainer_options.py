@@ -33,12 +33,12 @@ class Option(NamedTuple):
 
 
 OPTIONS = [
-    Option("lightning", "interval plateau", 7),  # the last epoch's fourth batch is a round of its own
+    Option("lightning", "interval plateau", 7, "unequal rounds"),  # the last batch is a round of its own
     Option("lightning", "interval-over-epochs", 6),
     Option("lightning", "interval-over-epochs stream", 6),
-    Option("lightning", "interval-of-two", 12),
-    Option("lightning", "interval-of-two rare-validation", 12),
-    Option("lightning", "interval-of-one stopping", 10),
+    Option("lightning", "interval-of-two", 12, "unequal rounds"),
+    Option("lightning", "interval-of-two rare-validation", 12, "unequal rounds"),
+    Option("lightning", "interval-of-one stopping", 10, "unequal rounds"),
     Option("lightning", "limit", 6),
     Option("lightning", "limit ordered", 6, "same rows"),
     Option("lightning", "limit stream", 6, "same rows", restarts=False),
@@ -54,6 +54,7 @@ OPTIONS = [
     Option("transformers", "auto-batch grows", 8, "begun again", restarts=False),
     Option("transformers", "mixed", 6),
     Option("transformers", "ratio", 4),
+    Option("transformers", "steps-in-epochs", 3, "unequal rounds", restarts=False),
     Option("transformers", "stream", 5, restarts=False),
     Option("transformers", "stream steps", 6, restarts=False),
 ]

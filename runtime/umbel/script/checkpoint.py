@@ -61,7 +61,8 @@ class NotSaved(ScriptFailed):
     def __init__(self, folder: Path, cause: Exception) -> None:
         reason = getattr(cause, "strerror", None) or " ".join(str(cause).split())
         super().__init__(
-            f"the checkpoint could not be written to {folder.parent} ({reason}); check the free space there"
+            f"the checkpoint could not be written to {folder.parent} ({reason}); check the free space there, and "
+            "state.size in the site file"
         )
 
 

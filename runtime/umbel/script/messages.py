@@ -124,6 +124,7 @@ class Trained(NamedTuple):
     ``done``, ``planned``: steps; the latter is 0 if unknown. ``paused``: the time was up. ``corrected``: the names of
     the tensors whose gradients have got the strategy's terms. ``closing``: the tensors are from after the loop.
     ``narrowed``: a weight that the script has in half precision, although the job's type is wider.
+    ``best_round``, ``by_trainer``: of a trainer's closing update; see `umbel.rounds.scripts`.
     """
 
     metrics: Mapping[str, float]
@@ -134,6 +135,8 @@ class Trained(NamedTuple):
     closing: bool
     checkpoint: Checkpoint
     narrowed: str
+    best_round: int = 0
+    by_trainer: bool = False
 
 
 class Validated(NamedTuple):
@@ -154,6 +157,7 @@ class EndedBadly(NamedTuple):
     misuse: bool
     reason: str
     exception: str
+    after_loop: bool = False
 
 
 Answer = LoopReached | Trained | Validated | Nothing

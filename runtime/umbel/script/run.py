@@ -133,13 +133,13 @@ class ScriptModel:
         self.weights = weights
         self._client = client
         self._task_digest = b""
-        self._loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
+        self.loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
 
     def load(self) -> None:
         """Writes the task's model into the weights."""
         self.weights.set(self._client.fetch(MODEL))
         self._task_digest = self._client.task.digest
-        self._loaded_digest = self.weights.digest()
+        self.loaded_digest = self.weights.digest()
 
     def was_loaded(self) -> bool:
         return bool(self._task_digest)
@@ -159,7 +159,7 @@ class ScriptModel:
 
     def has_changed(self) -> bool:
         """Whether the script has changed the weights since `load`."""
-        return self.was_loaded() and self.weights.digest() != self._loaded_digest
+        return self.was_loaded() and self.weights.digest() != self.loaded_digest
 
 
 class ScriptRun(ABC):
@@ -167,6 +167,7 @@ class ScriptRun(ABC):
 
     Attributes:
         started: The client knows the script's model and its number of examples.
+        has_trained: The loop or the trainer has come to its end. After a `break`, that is not known.
         closes_by: The call or setting that will need a closing round, such as "load_best_model_at_end", if that is
             known in advance.
     """
@@ -175,6 +176,7 @@ class ScriptRun(ABC):
 
     def __init__(self, client: ClientLink) -> None:
         self.started = False
+        self.has_trained = False
         self.closes_by = ""
         self._client = client
         self._stage = Stage.BEFORE_LOOP
@@ -222,6 +224,7 @@ class ScriptRun(ABC):
         self._stage = Stage.IN_LOOP
         try:
             yield
+            self.has_trained = True
         finally:
             self._optimizer_hooks.close()
             if self._stage is Stage.IN_LOOP:
@@ -314,6 +317,7 @@ class ScriptRun(ABC):
 
     def _run_closing_round(self, metrics: Mapping[str, float]) -> None:
         """Sends what the script has made of its weights since its loop, such as its best ones."""
+        self.has_trained = True
         self._stage = Stage.CLOSED
         self._epoch = Epoch.EXCHANGED
         if self._closed_before_restart:
@@ -347,9 +351,15 @@ class ScriptRun(ABC):
         )
         if current.watched:
             trained = self._convert_to_optimizer_steps(trained)
+        if closing:
+            trained = self._describe_closing(trained)
         current.sent = trained.done
         client.answer(trained, self._model.weights.get(), save)
         return client.task.kind == "train" and client.task.round == current.number
+
+    def _describe_closing(self, trained: Trained) -> Trained:
+        """Adds what is known about the weights of a closing update. A script's own loop may have loaded any."""
+        return trained
 
     def _convert_to_optimizer_steps(self, trained: Trained) -> Trained:
         """Counts the work in the optimizer's steps, which are fewer than the batches if gradients are accumulated."""

@@ -59,6 +59,7 @@ for name, more in {
     "auto-batch": {"auto_find_batch_size": True},
     "mixed": {"bf16": True},
     "stream": {"max_steps": 17},
+    "steps-in-epochs": {"eval_strategy": "steps", "eval_steps": 8},
     "ratio": {"eval_strategy": "steps", "eval_steps": 0.25},
     "own-metric": {"metric_for_best_model": "other"},
 }.items():

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import os
 import shutil
 import threading
@@ -19,6 +20,8 @@ import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+from umbel.common import kept_files
 
 PARENTS = ("1", "2", "3")  # the directory lies this deep, so that paths up to ../../.. can be read
 MIRRORED_ENTRIES = 200  # a larger folder is mirrored only when something is written to it
@@ -43,11 +46,14 @@ class Overlay:
         self.path = self.root.joinpath(*PARENTS)
         self.uncopied: list[Path] = []  # checkpoints of the source that were too large
         self._budget = COPIED_BYTES
+        self._list_of_copies = self.root / Path(kept_files.COPIES).name
         self._lock = threading.RLock()
         self._busy = False
 
-    def fill(self) -> None:
-        """Adds the source's files. Files that were written here earlier stay."""
+    def fill(self, budget: int | None = None) -> None:
+        """Adds the source's files. Files that were written here earlier stay. ``budget``: the bytes for copies."""
+        if budget is not None:
+            self._budget = budget
         self.path.mkdir(parents=True, exist_ok=True)
         for source, own in zip(self.source.parents, self.path.parents[: len(PARENTS)], strict=False):
             for entry in _entries(source):
@@ -65,6 +71,8 @@ class Overlay:
 
     def prune(self) -> None:
         """Removes all but what was written here."""
+        with contextlib.suppress(OSError):
+            self._list_of_copies.unlink()
         for folder, folders, files in os.walk(self.root, topdown=False):
             for path in (Path(folder, name) for name in (*folders, *files)):
                 with contextlib.suppress(OSError):
@@ -133,8 +141,14 @@ class Overlay:
                 self._mirror(Path(entry), own / entry.name)
         elif not own.exists() and self._reserve_copy(source):
             _copy(source, own)
+            self._note_copy(source, own)
         else:
             _link(source, own)
+
+    def _note_copy(self, source: Path, copy: Path) -> None:
+        status = copy.stat()
+        with self._list_of_copies.open("a") as file:
+            print(json.dumps([str(source.relative_to(self.source)), status.st_size, status.st_mtime_ns]), file=file)
 
     def _reserve_copy(self, source: Path) -> bool:
         if not (source.name.endswith(CHECKPOINTS) and os.path.isfile(source) and os.access(source, os.R_OK)):

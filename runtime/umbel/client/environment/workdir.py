@@ -1,7 +1,8 @@
 """Gives a client a writable working directory of its own, in which relative paths still find the files that they named.
 
 A client needs one if it is started in a read-only directory, as in a pod, or if UMBEL_WORKDIR_SOURCE names the
-directory to read from, as under `umbel run` and in Apptainer. Any other client stays where it was started.
+directory to read from, as under `umbel run` and in Apptainer. So does a client whose job has spec.app.keepFiles. Any
+other client stays where it was started.
 """
 
 from __future__ import annotations
@@ -9,19 +10,39 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from umbel.client.environment.overlay import Overlay
+from umbel.client.environment.overlay import COPIED_BYTES, Overlay
 from umbel.client.reporting import notices
+from umbel.common.kept_files import KEEP_VARIABLE
 
 log = logging.getLogger("umbel.client")
 
 SOURCE = "UMBEL_WORKDIR_SOURCE"
 NAME = "umbel-work"
+FULL_BYTES = 1 << 20  # a volume with less free space counts as full
 
 _entered: tuple[str, str] | None = None  # the arguments of `enter`, with which a child process can do the same
+
+
+def keeps_files() -> bool:
+    return os.environ.get(KEEP_VARIABLE) == "1"
+
+
+def warn_of_loss(parent: Path) -> None:
+    """For a working directory that ends with its pod. Call it after `provided`, which leaves only saved files."""
+    if (parent / NAME).exists():
+        log.warning("the files that the job's code has saved are deleted with this pod; spec.app.keepFiles keeps them")
+
+
+def warn_if_full(state: Path) -> None:
+    """For a failure of the user's code. Libraries have errors of their own for a full disk, which may not name it."""
+    with contextlib.suppress(OSError):
+        if keeps_files() and shutil.disk_usage(state).free < FULL_BYTES:
+            log.error("%s is full; let the job save fewer files, or raise state.size in the site file", state)
 
 
 def is_read_only() -> bool:
@@ -34,7 +55,7 @@ def provided(parent: Path, *, alone: bool) -> Iterator[str]:
 
     ``alone``: no other rank or attempt of the client uses it, so that links and copies can be removed at the end.
     """
-    if not os.path.isdir(os.environ.get(SOURCE, "")) and not is_read_only():
+    if not os.path.isdir(os.environ.get(SOURCE, "")) and not is_read_only() and not keeps_files():
         yield ""
         return
     with _prepared(_overlay(parent), parent, alone=alone):
@@ -77,7 +98,9 @@ def enter(parent: str, source: str = "") -> None:
         return
     overlay = _overlay(Path(parent), source)
     _entered = os.path.abspath(parent), str(overlay.source)
-    overlay.fill()
+    # On a state volume, copies of the job's checkpoints must leave room for the state.
+    overlay.root.mkdir(parents=True, exist_ok=True)
+    overlay.fill(min(COPIED_BYTES, shutil.disk_usage(parent).free // 4) if keeps_files() else None)
     shared = next((path for path in overlay.uncopied if os.access(path, os.W_OK)), None)
     if shared:
         text = f"{shared} is too large to be copied for each silo; do not save a checkpoint under its name"

@@ -72,7 +72,8 @@ def main() -> int:
         raise
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:
-            silo.send(_failed(error, os.path.basename(file)))
+            after_loop = script._run is not None and script._run.has_trained
+            silo.send(_failed(error, os.path.basename(file))._replace(after_loop=after_loop))
             return 1
     received = ending_signal()
     if received:

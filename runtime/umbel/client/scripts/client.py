@@ -78,6 +78,7 @@ class ScriptClient(Client):
     simulated_silos: Sequence[str] = ()  # they take the machine's GPUs in this order
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
+    only_tests = False  # for a comparison: it validates trained models, and ignores the checkpoints in their states
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -146,7 +147,8 @@ class ScriptClient(Client):
         if not self._has_trainer:
             raise Unsuitable(
                 "spec.evaluation.initial: a script with `rounds` has no validation before its first epoch; leave this "
-                "field out, or use a trainer with `attach`"
+                "field out, and evaluate the initial model in a job of its own with spec.rounds.total: 0, or use a "
+                "trainer with `attach`"
             )
 
     # ---- in a silo
@@ -157,6 +159,7 @@ class ScriptClient(Client):
         job = call_of(ctx).job
         if job is not None:
             _check_model(started, job)
+            call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -180,6 +183,8 @@ class ScriptClient(Client):
         counter.stopped = trained.paused
         counter.report.resumed = self._resumed
         counter.report.closing = trained.closing
+        counter.report.best_round = trained.best_round
+        counter.report.by_trainer = trained.by_trainer
         if trained.narrowed:
             counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))
         self.checkpoint = trained.checkpoint.folder
@@ -248,7 +253,7 @@ class ScriptClient(Client):
         self._validates_initial = validates_initial
         if task.kind == "finish" and self._waits_before_loop:  # see `_choose_checkpoint`
             self.close()
-        resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state)
+        resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state) and not self.only_tests
         # A loop gets its checkpoint with a task, but a trainer needs it when its process starts.
         if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()

@@ -34,7 +34,7 @@ from umbel.script.messages import (
     Trained,
     Validated,
 )
-from umbel.sdk.api import ScriptFailed, Unsuitable
+from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsuitable
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
 
@@ -170,7 +170,8 @@ class ScriptProcess:
             return message
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
-        kind = Unsuitable if message.misuse else ScriptFailed
+        failed = FailedAfterLoop if message.after_loop else ScriptFailed
+        kind = Unsuitable if message.misuse else failed
         raise _attach_failure(kind(message.text), message.reason, message.exception)
 
 

@@ -1,6 +1,7 @@
 """`umbel.script.attach`: a trainer owns its loop, so its callbacks do what a script's own loop would.
 
 run           the rounds, the pooled metrics and the restart, which all trainers share
+best_weights, best_files    a trainer's best weights, through restarts and into the closing round
 lightning, transformers, keras    the callbacks of each; using one of these modules imports its framework
 """
 

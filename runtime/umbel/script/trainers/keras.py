@@ -6,10 +6,12 @@ all variables of the model and its optimizer, and what the callbacks that follow
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import math
+import os
 from collections.abc import Callable, Collection, Iterator
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -51,7 +53,43 @@ def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., A
     ]
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
-    return fit(**call)
+    history = fit(**call)
+    if held_out:
+        _watch_evaluate(run, model, call, held_out)
+    return history
+
+
+def _watch_evaluate(run: TrainerRun, model: Any, fit_call: dict[str, Any], held_out: int) -> None:
+    """Lets a later call of `evaluate` give the final model's metrics, if it has the validation data of `fit`."""
+    evaluate = model.evaluate
+
+    @wraps(evaluate)
+    def evaluate_and_report(*args: Any, **kwargs: Any) -> Any:
+        call = inspect.signature(evaluate).bind(*args, **kwargs)
+        data = [call.arguments.get(name) for name in ("x", "y", "sample_weight")]
+        has_same_steps = call.arguments.get("steps") == fit_call.get("validation_steps")
+        if run.awaits_final_evaluation and has_same_steps and _is_same_data(data, _get_held_out(fit_call, held_out)):
+            others = keras.tree.flatten(call.arguments.get("callbacks") or [])
+            call.arguments["callbacks"] = [KerasFinalEvaluation(run, held_out), *others]
+        return evaluate(*call.args, **call.kwargs)
+
+    model.evaluate = evaluate_and_report
+
+
+def _is_same_data(first: Any, second: Any) -> bool:
+    """Arrays are compared by their values, since a script may slice them anew for each call."""
+    ones, others = keras.tree.flatten(first), keras.tree.flatten(second)
+    return len(ones) == len(others) and all(map(_is_same_part, ones, others))
+
+
+def _is_same_part(one: Any, other: Any) -> bool:
+    if one is other or not (hasattr(one, "shape") and hasattr(other, "shape")):
+        return one is other
+    arrays = [keras.ops.convert_to_numpy(part) if keras.ops.is_tensor(part) else part for part in (one, other)]
+    try:
+        return bool(np.array_equal(*arrays))
+    except (TypeError, ValueError):  # as for sparse matrices
+        return False
 
 
 def _get_countable_rows(x: Any) -> Any:
@@ -91,8 +129,8 @@ def _evaluate_each_model(run: TrainerRun, model: Any, call: dict[str, Any], held
             return keras.callbacks.History()
 
 
-def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
-    """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
+def _get_held_out(call: dict[str, Any], held_out: int) -> Any:
+    """Returns the inputs, the targets and the sample weights of the validation in this ``call`` of `fit`."""
     data = call.get("validation_data")
     if data is None:
         # With validation_steps, `fit` validates only the split's first rows. A test silo may have no split.
@@ -100,7 +138,12 @@ def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) 
         first_row = _count_training_rows(len(_get_countable_rows(call["x"])), split) if split else -held_out
         arrays = (call["x"], call.get("y"), call.get("sample_weight"))
         data = keras.tree.map_structure(lambda array: None if array is None else array[first_row:], arrays)
-    x, y, weights = keras.utils.unpack_x_y_sample_weight(data)
+    return keras.utils.unpack_x_y_sample_weight(data)
+
+
+def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
+    """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
+    x, y, weights = _get_held_out(call, held_out)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
     # `KerasTest` loads the task's model, once `evaluate` has built the weights. The 0 is ``verbose``.
@@ -109,10 +152,14 @@ def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) 
 
 
 def _pool_metrics(run: TrainerRun, model: Any, held_out: int, values: dict[str, Any]) -> dict[str, float]:
+    return run.pool_metrics(held_out, _collect_metrics(run, model, values))
+
+
+def _collect_metrics(run: TrainerRun, model: Any, values: dict[str, Any]) -> dict[str, Any]:
     means, remarks = without_counts(values, model)
     for remark in remarks:
         run.remark(*remark)
-    return run.pool_metrics(held_out, {f"val_{name}": value for name, value in means.items()})
+    return {f"val_{name}": value for name, value in means.items()}
 
 
 class KerasWeights(Weights):
@@ -174,6 +221,18 @@ class KerasTest(keras.callbacks.Callback):  # type: ignore[misc]
         self._run.begin_test()
 
 
+class KerasFinalEvaluation(keras.callbacks.Callback):  # type: ignore[misc]
+    """The first callback of an `evaluate` after `fit`. So it still sees an average that another has swapped in."""
+
+    def __init__(self, run: TrainerRun, held_out: int) -> None:
+        super().__init__()
+        self._run = run
+        self._held_out = held_out
+
+    def on_test_end(self, logs: Any = None) -> None:
+        self._run.report_final(lambda: self._held_out, _collect_metrics(self._run, self.model, logs))
+
+
 class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
     """The first of the callbacks, so that the others see the global model and the pooled metrics."""
 
@@ -187,6 +246,20 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         self._held_out = held_out
         self._monitoring = [callback for callback in others if isinstance(callback, MONITORING_CALLBACKS)]
         self._is_cut_short = False
+        self._best_paths: dict[int, str] = {}  # by a ModelCheckpoint's place in `_monitoring`
+        self._last_epoch: tuple[int, dict[str, Any]] | None = None  # its number from 1 on, and its logs
+        run.best.list_paths = lambda: list(self._find_best_paths().values())
+
+    def _find_best_paths(self) -> dict[int, str]:
+        """A ModelCheckpoint does not tell its best file. With save_best_only, that is the last one it has written."""
+        for place, callback in enumerate(self._monitoring):
+            if self._last_epoch and getattr(callback, "save_best_only", False):
+                epoch, logs = self._last_epoch
+                with contextlib.suppress(KeyError):  # its files are named by batches
+                    path = callback.filepath.format_map({**logs, "epoch": epoch})
+                    if os.path.exists(path):
+                        self._best_paths[place] = path
+        return self._best_paths
 
     def on_train_begin(self, logs: Any = None) -> None:
         # The optimizer's variables have to exist before a checkpoint is written or restored.
@@ -230,6 +303,7 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         values = {key.removeprefix("val_"): value for key, value in logs.items() if key.startswith("val_")}
         if values:
             logs.update(_pool_metrics(self._run, self.model, self._held_out, values))
+        self._last_epoch = (epoch + 1, logs)
         self.model.stop_training |= self._run.is_over
 
     def _variables(self) -> list[Any]:
@@ -240,10 +314,13 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         for callback in self._monitoring:
             attributes = vars(callback)
             states.append({name: attributes[name] for name in CALLBACK_STATE if name in attributes})
-        return {"variables": [_to_numpy(variable) for variable in self._variables()], "callbacks": states}
+        variables = [_to_numpy(variable) for variable in self._variables()]
+        return {"variables": variables, "callbacks": states, "best_paths": self._find_best_paths()}
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         for variable, value in zip(self._variables(), state["variables"], strict=True):
             variable.assign(value)
         for callback, attributes in zip(self._monitoring, state["callbacks"], strict=True):
             vars(callback).update(attributes)
+        best_paths = state.get("best_paths", {})  # 0.6.0 saved none
+        self._best_paths = {place: self._run.best.files.relocate(path) for place, path in best_paths.items()}

@@ -20,7 +20,8 @@ import torch
 from umbel.script.checkpoint import default_generator_states, restore_default_generators
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
-from umbel.script.trainers.run import TrainerRun
+from umbel.script.trainers.lightning_ending import keep_best_scores, list_best_paths, watch_validate
+from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
 from umbel.sdk.loaders import length_of
 
 AVERAGING = ("StochasticWeightAveraging", "WeightAveraging")  # these callbacks replace the weights at the end
@@ -51,6 +52,8 @@ def run_training(
     has_intervals = isinstance(interval, int)
     if has_intervals and trainer.val_check_interval % trainer.accumulate_grad_batches:
         raise ScriptError(INSIDE_STEP)
+    if has_intervals and trainer.max_steps < 0 and isinstance(trainer.limit_train_batches, float):
+        run.remark("unequal rounds", UNEQUAL_ROUNDS)
     if has_intervals and run.reads_sample:
         # Lightning refuses an interval that is longer than the data. No batch of the sample is trained on anyway.
         trainer.val_check_interval = 1
@@ -71,6 +74,7 @@ def run_training(
     trainer.callbacks.insert(0, callback)
     reloader = type("UmbelReloader", (CheckpointReloader, base), {})(run)
     trainer.callbacks.append(reloader)
+    run.best.list_paths = partial(list_best_paths, trainer)
     try:
         if run.is_test_silo:
             _evaluate_each_model(run, trainer, call.arguments)
@@ -78,6 +82,7 @@ def run_training(
             if run.resumed:
                 call.arguments.update(ckpt_path=run.resumed, weights_only=False)
             fit(*call.args, **call.kwargs)
+            watch_validate(run, trainer, call.arguments, type("UmbelFinal", (LightningFinalValidation, base), {})(run))
     finally:
         trainer.callbacks.remove(callback)
         trainer.callbacks.remove(reloader)
@@ -151,6 +156,10 @@ class CheckpointReloader:
     def __init__(self, run: TrainerRun) -> None:
         self._run = run
 
+    def on_load_checkpoint(self, trainer: Any, module: Any, checkpoint: dict[str, Any]) -> None:
+        if self._run.resumed:
+            keep_best_scores(trainer, checkpoint, self._run.best.files.relocate)
+
     def on_fit_start(self, trainer: Any, module: Any) -> None:
         resumed = self._run.resumed
         if resumed and str(trainer.ckpt_path) != str(resumed):
@@ -170,16 +179,33 @@ class LightningValidations:
         loader = _get_single_loader(trainer.val_dataloaders) if uses_all_batches else None
         return self._run.count_examples("held_out", loader)
 
-    def _pool_metrics(self, trainer: Any) -> dict[str, float]:
-        logged = trainer.callback_metrics
+    def _collect_metrics(self, trainer: Any) -> dict[str, Any]:
+        logged: dict[str, Any] = trainer.callback_metrics
         # Without ``sync_dist``, each rank has logged the mean of its own part.
         if isinstance(getattr(trainer.val_dataloaders, "sampler", None), torch.utils.data.DistributedSampler):
             logged = self._run.average_over_ranks(logged)
-        return self._run.pool_metrics(self._count_held_out(trainer), logged)
+        return logged
+
+    def _pool_metrics(self, trainer: Any) -> dict[str, float]:
+        return self._run.pool_metrics(self._count_held_out(trainer), self._collect_metrics(trainer))
 
     def on_validation_batch_start(self, trainer: Any, module: Any, batch: Any, index: int, *_: Any, **__: Any) -> None:
         if index == 0:
             self._run.check_validated_weights()
+
+
+class LightningFinalValidation(LightningValidations):
+    """The callback of a `validate` that follows `fit`. It leaves the logged values as they are."""
+
+    _has_global_weights = False  # the call may have loaded a checkpoint, or a callback may have swapped in its average
+
+    def on_validation_batch_start(self, trainer: Any, module: Any, batch: Any, index: int, *_: Any, **__: Any) -> None:
+        if index == 0:
+            self._has_global_weights = self._run.has_global_weights()
+
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        if self._has_global_weights:
+            self._run.report_final(partial(self._count_held_out, trainer), self._collect_metrics(trainer))
 
 
 class LightningTests(LightningValidations):

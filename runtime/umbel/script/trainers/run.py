@@ -8,7 +8,7 @@ model replaces the result. Its callbacks then see the pooled metrics as before.
 
 The callbacks call `start` once. In each round they call `begin_round`, then `step` after each optimizer step, then
 `end_round` before the validation, and `pool_metrics` after it. In a test silo they call `begin_test`, `pool_metrics`
-and `next_test` for each model.
+and `next_test` for each model. A validation that the script makes after the training calls `report_final`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from umbel.common.closing import LOST_BEST
 from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writing
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
-from umbel.script.messages import Checkpoint, Nothing, Validated
+from umbel.script.messages import Checkpoint, Nothing, Trained, Validated
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
+from umbel.script.trainers.best_weights import BestWeights
 from umbel.script.weights import Weights
 
 TRAINER = "trainer"  # the trainer's own checkpoint, in ours
@@ -34,6 +36,15 @@ CLOSED = "the trainer's best or averaged weights have taken the job's one closin
 NO_CLOSING = (
     "the trainer has changed the weights at its end, and the job's model lacks that change, since its strategy is no "
     "plain mean; set spec.model.keep to get the best model"
+)
+BEST_NOT_KEPT = (
+    "the trainer's best checkpoint could not be copied to the state volume, so it is lost if the working directory is; "
+    "raise state.size in the site file"
+)
+BEST_LOST = "this silo has lost the trainer's best checkpoint, so it is left out of the closing round"
+UNEQUAL_ROUNDS = (
+    "a round is a number of steps, but the training is a number of epochs, so a silo with fewer examples finishes "
+    "first, and may end the job before the others have seen their data; set max_steps"
 )
 
 
@@ -45,6 +56,7 @@ class TrainerRun(ScriptRun):
         resumed: The trainer's checkpoint from before a restart, until its round begins.
         has_exchanged: A round has ended since the script was started.
         is_capped: The job has ended, and the trainer makes one more step only because it cannot be stopped earlier.
+        without_validation: The notice for a round that the job would evaluate, if the trainer never validates.
     """
 
     _folder: Path  # that of the last checkpoint
@@ -69,6 +81,10 @@ class TrainerRun(ScriptRun):
         self._repeated_steps = math.inf  # where a deadline had cut short the round that a restart repeats
         self.has_exchanged = False
         self.is_capped = False
+        self.without_validation = ""
+        self.best = BestWeights()
+        self._closes_by_itself = False  # the closing round is the trainer's, and not from a call of `exchange`
+        self._final_validation: Validated | None = None  # until it is sent
         self._repeats_round = bool(client.resumed and not client.resumed.at_top)
         if client.resumed:
             self._folder = client.resumed.folder
@@ -94,6 +110,8 @@ class TrainerRun(ScriptRun):
         """Surrounds the trainer's one call of ``method``, and adds a closing round if that may change the weights."""
         if self.started:
             raise ScriptError(f"`{method}` is called a second time; put all phases of the training into one call")
+        if self.resumed:
+            self.best.restore(self._folder)
         with self._in_loop():
             yield
             if not self.started:
@@ -102,11 +120,13 @@ class TrainerRun(ScriptRun):
                     "has called it, which has to come before `attach`"
                 )
             self.end_round()
+        self.best.check_files()
         if self.is_test_silo or self._closed_before_restart:
             self._model.load()
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
             # The trainer may have loaded its best or averaged weights at its end.
             if self._client.task.plain_mean:
+                self._closes_by_itself = True
                 self._run_closing_round({})
             else:
                 self._client.remark("unsent", NO_CLOSING)
@@ -183,6 +203,9 @@ class TrainerRun(ScriptRun):
 
     def begin_round(self, planned: int, save: Callable[[Path], object] = lambda path: None) -> None:
         """Waits for a training of ``planned`` steps, or 0 if unknown. ``save`` writes the trainer's checkpoint."""
+        # The script may still evaluate the job's last model after its training, so that task is not declined.
+        task = self._client.task
+        holds_last_evaluation = self._has_unanswered_evaluation() and 0 < task.rounds <= task.round
         self._epoch = Epoch.TRAINING
         is_resuming = bool(self.resumed)
         if is_resuming:
@@ -194,7 +217,9 @@ class TrainerRun(ScriptRun):
                 self._round = ScriptRound(Work.DISCARDED, planned=planned)
                 self._step_limit = self._repeated_steps
                 return
-        self._round = self._begin_round()
+        if holds_last_evaluation:
+            self._notice("capped")
+        self._round = None if holds_last_evaluation else self._begin_round()
         if self._round is None:  # the job has ended, but no trainer can be stopped before it has made a step
             self.is_capped = True
             self._round = ScriptRound(Work.DISCARDED, planned=planned)
@@ -212,6 +237,8 @@ class TrainerRun(ScriptRun):
         save_kept()
         with writing(self._folder):
             save(self._folder / TRAINER)
+            if self._client.rank == 0 and not self.best.save(self._folder):
+                self.remark("best not kept", BEST_NOT_KEPT)
         self._client.gather(None)  # the folder is complete once every rank is here
         self._offer_top(self._folder)
 
@@ -239,6 +266,10 @@ class TrainerRun(ScriptRun):
             self._epoch = Epoch.EXCHANGED
             self._end_round(self._round, {})
             self.has_exchanged = True
+            task = self._client.task
+            self.best.note_model(self._model.loaded_digest, task.round - 1 if task.kind == "train" else task.round)
+            if self.without_validation and task.kind == "evaluate":
+                self.remark("no validation", self.without_validation)
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._stage in (Stage.BEFORE_LOOP, Stage.IN_LOOP):
@@ -247,10 +278,61 @@ class TrainerRun(ScriptRun):
             if self._client.task.kind != "finish" and self._model.has_changed():
                 raise ScriptError(CLOSED)
         elif not self.is_test_silo:
+            self._send_final_validation()
             self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
 
-    # ---- its validation
+    def _describe_closing(self, trained: Trained) -> Trained:
+        # Weights that the script has chosen in a way of its own may be meant to differ between the silos.
+        if not (self.closes_by or self.best.list_paths()):
+            return trained
+        best_round = self.best.find_round(self._model.weights.digest(), self._model.loaded_digest)
+        if best_round == LOST_BEST:
+            self.remark("best lost", BEST_LOST)
+        return trained._replace(best_round=best_round, by_trainer=self._closes_by_itself)
+
+    # ---- a validation after the training
+
+    @property
+    def awaits_final_evaluation(self) -> bool:
+        return self.has_trained and self._final_validation is None and self._has_unanswered_evaluation()
+
+    def _has_unanswered_evaluation(self) -> bool:
+        return self.has_exchanged and self._epoch is Epoch.EXCHANGED and self._client.task.kind == "evaluate"
+
+    def has_global_weights(self) -> bool:
+        try:
+            return not self._model.has_changed()
+        except ScriptError:  # after its training, the script may take the model apart
+            return False
+
+    def report_final(self, count_held_out: Callable[[], int], logged: Mapping[str, Any]) -> None:
+        """Takes the metrics of a call on the trainer's own validation data, if the final model has none yet."""
+        if not (self.awaits_final_evaluation and self.has_global_weights()):
+            return
+        metrics = {name: value for key, value in logged.items() if (name := self._find_job_metric(key))}
+        if not metrics:
+            return self.remark("no metrics", NO_METRICS)
+        try:
+            self._final_validation = Validated(count_held_out(), self._check_metrics("report", metrics))
+        except ScriptError as error:  # the training is done, and must not fail for this
+            return self.remark("uncounted", f"the evaluation after the training is not sent: {error}")
+        # If a metric is missing, the script may be about to compute it, and to call `report` itself.
+        if metrics.keys() >= set(self._client.task.metrics):
+            self._send_final_validation()
+
+    def _send_final_validation(self) -> None:
+        validated, self._final_validation = self._final_validation, None
+        if validated and self._has_unanswered_evaluation():
+            self._last_validation = (self._client.task.digest, validated)
+            self._epoch = Epoch.REPORTED
+            self._answer_evaluations(validated)
+
+    def end(self) -> None:
+        self._send_final_validation()
+        super().end()
+
+    # ---- a round's validation
 
     def begin_initial_validation(self) -> bool:
         """Loads the initial model if the silo has to evaluate it, and returns whether the trainer should validate now.

@@ -7,23 +7,29 @@ The checkpoint comes from the private ``_save_checkpoint``, and the test of rest
 from __future__ import annotations
 
 import copy
+import functools
 import inspect
 import math
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from transformers.trainer_callback import TrainerCallback
+from transformers.trainer_callback import TrainerCallback, TrainerState
 from transformers.trainer_utils import TrainOutput
 
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
-from umbel.script.trainers.run import TrainerRun
+from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
 from umbel.sdk.loaders import length_of
 
 BEGUN_AGAIN = (
     "auto_find_batch_size has started the training anew after a round was sent, so this silo repeats its epochs and "
     "lags behind the others; set a per_device_train_batch_size that fits"
+)
+NO_VALIDATION = (
+    "the Trainer does not evaluate while it trains, so the rounds have no metrics; give it an eval_dataset, and set "
+    "eval_strategy='epoch'"
 )
 
 
@@ -43,18 +49,40 @@ def run_training(
         raise ScriptError("eval_dataset is a dict, but a silo reports one validation; give the Trainer one dataset")
     if run.is_test_silo:
         return _evaluate_each_model(run, trainer)
+    earlier_best = None
     if run.resumed:
         resume_from_checkpoint = str(next(run.resumed.iterdir()))  # the only entry, checkpoint-STEP
         trainer.args.restore_callback_states_from_checkpoint = True
-    first = TransformersRounds(run, trainer)
+        earlier_best = TrainerState.load_from_json(f"{resume_from_checkpoint}/trainer_state.json").best_model_checkpoint
+    first = TransformersRounds(run, trainer, run.best.files.relocate(earlier_best or ""))
+    run.best.list_paths = first.list_best_paths
     trainer.callback_handler.callbacks.insert(0, first)
     last = TransformersExchange(run, first)
     trainer.add_callback(last)
     try:
-        return train(resume_from_checkpoint, *args, **kwargs)
+        output = train(resume_from_checkpoint, *args, **kwargs)
     finally:
         trainer.remove_callback(first)
         trainer.remove_callback(last)
+    _watch_evaluate(run, trainer)
+    return output
+
+
+def _watch_evaluate(run: TrainerRun, trainer: Any) -> None:
+    """Lets a later call of `evaluate` give the final model's metrics. A callback would not see the call's dataset."""
+    evaluate, model, held_out = trainer.evaluate, trainer.model, trainer.eval_dataset
+
+    @functools.wraps(evaluate)
+    def evaluate_and_report(*args: Any, **kwargs: Any) -> Any:
+        metrics = evaluate(*args, **kwargs)
+        dataset = args[0] if args else kwargs.get("eval_dataset")
+        if metrics and trainer.model is model and (trainer.eval_dataset if dataset is None else dataset) is held_out:
+            prefix = kwargs.get("metric_key_prefix", "eval") + "_"
+            logged = {f"eval_{key.removeprefix(prefix)}": value for key, value in metrics.items()}
+            run.report_final(lambda: run.count_examples("held_out", held_out), logged)
+        return metrics
+
+    trainer.evaluate = evaluate_and_report
 
 
 def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
@@ -76,11 +104,17 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         last_step: The ``global_step`` with which the round ends.
     """
 
-    def __init__(self, run: TrainerRun, trainer: Any) -> None:
+    def __init__(self, run: TrainerRun, trainer: Any, earlier_best: str) -> None:
         self._run = run
+        self._earlier_best = earlier_best  # the folder of the best checkpoint before a restart
         self._trainer = trainer
         self.last_step = 0
         self._round_steps = 0  # 0 if each epoch is a round
+
+    def list_best_paths(self) -> list[str]:
+        """A resumed trainer forgets a best checkpoint that is gone, and would end with its last weights."""
+        path = self._trainer.state.best_model_checkpoint or self._earlier_best
+        return [path] if path else []
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         run = self._run
@@ -91,6 +125,13 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
                 remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._round_steps}"
                 raise ScriptError(f"the Trainer would evaluate the silo's own model within a round; {remedy}")
             run.count_examples("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
+        else:
+            run.without_validation = NO_VALIDATION
+        # An eval_steps below 1 is a share of each silo's own training.
+        if self._round_steps and args.max_steps <= 0 and (run.round_steps or args.eval_steps >= 1):
+            run.remark("unequal rounds", UNEQUAL_ROUNDS)
+        if os.path.isdir(self._earlier_best):
+            state.best_model_checkpoint = self._earlier_best
         run.closes_by = "load_best_model_at_end" if args.load_best_model_at_end else ""
         best = args.metric_for_best_model
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
@@ -147,9 +188,13 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         original_args = trainer.args
         trainer.args = copy.copy(original_args)
         vars(trainer.args).update(output_dir=str(path), save_strategy="no", save_only_model=False, push_to_hub=False)
+        # The path of a lost best checkpoint is saved too, so that the loss is still known after another restart.
+        best_path = trainer.state.best_model_checkpoint
+        trainer.state.best_model_checkpoint = best_path or self._earlier_best or None
         try:
             trainer._save_checkpoint(trainer.model_wrapped, None)
         finally:
+            trainer.state.best_model_checkpoint = best_path
             trainer.args = original_args
 
 

@@ -1,0 +1,55 @@
+"""What a silo knows about its trainer's best weights, for the closing round; see `umbel.rounds.scripts`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from umbel.common.closing import LOST_BEST
+from umbel.script.trainers.best_files import BestFiles
+
+ROUNDS = "rounds.json"  # in our checkpoint
+
+
+class BestWeights:
+    """Keeps a trainer's best weights through restarts, and tells which round's global model they are.
+
+    Attributes:
+        list_paths: Returns the files or folders in which the trainer has them now. Its adapter sets this function.
+    """
+
+    def __init__(self) -> None:
+        self.list_paths: Callable[[], Sequence[str]] = tuple
+        self.files = BestFiles()
+        self._round_by_digest: dict[str, int] = {}  # of each global model that the trainer has had
+        self._are_missing = False
+
+    def note_model(self, digest: bytes, round_: int) -> None:
+        self._round_by_digest[digest.hex()] = round_
+
+    def save(self, checkpoint: Path) -> bool:
+        """Returns whether the files were copied too. Raises OSError."""
+        (checkpoint / ROUNDS).write_text(json.dumps(self._round_by_digest))
+        return self.files.save(self._list_local_paths(), checkpoint)
+
+    def restore(self, checkpoint: Path) -> None:
+        # A checkpoint of 0.6.0 has neither, and the disk may be full. `check_files` finds out whether that matters.
+        with contextlib.suppress(OSError):
+            self._round_by_digest = json.loads((checkpoint / ROUNDS).read_bytes())
+            self.files.restore(checkpoint)
+
+    def check_files(self) -> None:
+        """Call it at the training's end, since the script may delete the files once it has loaded them."""
+        self._are_missing = not all(map(os.path.exists, self._list_local_paths()))
+
+    def find_round(self, digest: bytes, last_digest: bytes) -> int:
+        """Returns the round of the weights with this digest, `LOST_BEST`, or 0 if they are no global model."""
+        if self._are_missing and digest == last_digest:
+            return LOST_BEST
+        return self._round_by_digest.get(digest.hex(), 0)
+
+    def _list_local_paths(self) -> list[str]:
+        return [path for path in self.list_paths() if "://" not in path]
