@@ -22,7 +22,7 @@ from umbel.cli.stopping import until_stopped
 from umbel.client.connection import giving_up
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
-from umbel.client.environment import variables
+from umbel.client.environment import variables, workdir
 from umbel.client.privacy import privacy_file
 from umbel.client.ranks.place import MAX_LOCAL_RANKS, Place, place
 from umbel.client.reporting import ending
@@ -194,7 +194,9 @@ def client_command(
     setup = replace(setup, shares_exceptions=share_exceptions and not (approved and approved.terms.noise))
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
-    scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
+    scratch = Path(tempfile.gettempdir()) if in_pod and not workdir.keeps_files() else state  # a state volume is small
+    if in_pod and workdir.keeps_files():
+        kept_log.reserve_room(state / kept_log.CLIENT)
     connect = _connector(server, credentials, server_host)
     rest = Rest(state, server_name or server)
     options = ClientOptions(

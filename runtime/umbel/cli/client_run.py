@@ -42,6 +42,8 @@ from umbel.sizing.silo import SiloTooSmall
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Connection
 
+NO_FILES = ".umbel-no-files"  # an empty folder in the state, which stands for that of an installed client
+
 Connect = Callable[[], Awaitable[Connection]]
 
 
@@ -73,7 +75,7 @@ def run_client(
     options: ClientOptions,
 ) -> int:
     """Runs the client in a working directory below ``scratch``, and returns its exit code."""
-    _read_from_scripts_folder(setup)
+    _read_from_jobs_folder(setup)
     try:
         with workdir.provided(scratch, alone=options.place.size == 1 and not options.token) as own:
             if approved is not None and approved.terms.program:
@@ -90,14 +92,22 @@ def run_client(
     except RankLost as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.STOPPED
+    finally:
+        if scratch != Path(setup.state):
+            workdir.warn_of_loss(scratch)
 
 
-def _read_from_scripts_folder(setup: ClientSetup) -> None:
+def _read_from_jobs_folder(setup: ClientSetup) -> None:
     """Without a container, an agent starts a client in its state directory. A script's relative paths have to find the
-    job's files there too, as they do in a pod."""
+    job's files there too, as they do in a pod. With spec.app.keepFiles, so do a client's."""
+    if Path.cwd() != Path(setup.state).resolve():
+        return
     command = ScriptCommand.of(setup.client)
     folder = command.folder_among(setup.paths) if command else None
-    if folder and Path.cwd() == Path(setup.state).resolve():
+    if folder is None and workdir.keeps_files():
+        folder = next((Path(path) for path in setup.paths if os.path.isdir(path)), Path(setup.state, NO_FILES))
+        folder.mkdir(exist_ok=True)
+    if folder:
         os.environ.setdefault(workdir.SOURCE, str(folder))
 
 

@@ -298,6 +298,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     if saved:
         others = ", and likewise for the other silos" if len(saved) > 1 else ""
         click.echo(f"files   {short(saved[0])} (what the code has saved{others})")
+        if not job.spec.app.keep_files:
+            click.echo("        a silo's pod keeps such files only with spec.app.keepFiles")
     click.echo(f"report  {short(run.report)}")
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from umbel.client import initial
-from umbel.client.environment import breakpoints
+from umbel.client.environment import breakpoints, workdir
 from umbel.client.ranks.place import ALONE, Place
 from umbel.client.reporting import notices, own_metrics, sent_rounds
 from umbel.client.reporting.notices import Notices
@@ -35,7 +35,7 @@ from umbel.core.training_notes import NO_NOTES
 from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
-from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
+from umbel.sdk.api import Client, Done, FailedAfterLoop, ReturnError, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, Dataset, changed, overwrite
 from umbel.sdk.data_names import file_metadata
@@ -137,7 +137,10 @@ class CheckedClient(Caller):
         """Returns how many examples the silo has now. Raises AppError."""
         self._task = NO_TASK
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
-        number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", Call(job=self.job))))
+        call = Call(job=self.job)
+        number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", call)))
+        if isinstance(self._app, ScriptClient):
+            self.forward_remarks(self._info.silo, call.report)
         if number == 0 and ROLE_KEY in self.job.config:
             raise AppError("`num_examples` returned 0; in a test silo, it has to count the held-out examples", DATA)
         if number == 0:
@@ -215,6 +218,7 @@ class CheckedClient(Caller):
         if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
             raise error
         text = f"the state could not be written to {self._info.state} ({error.strerror}); make room there"
+        text += ", or raise state.size in the site file"
         log.error("round %d: %s", task.round, text)
         self._notices.tell(notices.ROUND, text)
         return DeclinedReply("its disk is full")
@@ -228,6 +232,7 @@ class CheckedClient(Caller):
         method = "fit" if task.train else "evaluate"
         batch = self._batch(task, state)
         failure: dict[str, str] | None
+        after_loop = False
         try:
             result = self._trained(batch) if task.train else (self._evaluated(batch), state)
             self._notices.code_failed(False)
@@ -239,6 +244,7 @@ class CheckedClient(Caller):
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
             why = "has failed"
+            after_loop = isinstance(error, FailedAfterLoop)
             failure = self._failure(error)
         except Unsupported as error:
             log.error("round %d: %s", task.round, error)
@@ -266,7 +272,8 @@ class CheckedClient(Caller):
             why = f"raised {type(error).__name__}"
             failure = self._failure(error)
         self._notices.code_failed(True)
-        return DeclinedReply(f"`{method}` {why}", failure=failure), state
+        workdir.warn_if_full(self._info.state)
+        return DeclinedReply(f"`{method}` {why}", failure=failure, after_loop=after_loop), state
 
     def _failure(self, error: BaseException) -> dict[str, str]:
         return Failure.of(error, self._info.client).as_json()
@@ -311,6 +318,8 @@ class CheckedClient(Caller):
             columns=notes.columns,
             resumed=notes.resumed,
             closing=notes.closing,
+            best_round=notes.best_round,
+            by_trainer=notes.by_trainer,
             lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
         )
         return reply, trained.states[0]

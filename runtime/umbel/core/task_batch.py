@@ -132,6 +132,7 @@ class FailedCall:
 
     message: str
     failure: Failure | None = None
+    after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
 
     def __str__(self) -> str:
         return self.message

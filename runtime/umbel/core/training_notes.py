@@ -18,6 +18,8 @@ class TrainingNotes(NamedTuple):
     resumed: bool = False  # a script has resumed from a checkpoint
     closing: bool = False  # a script has sent its weights after its loop; see `umbel.rounds.scripts`
     columns: tuple[str, ...] = ()  # the model's inputs, if they came from a DataFrame; see `umbel.core.columns`
+    best_round: int = 0  # these two describe the weights of a closing update
+    by_trainer: bool = False
 
 
 NO_NOTES = TrainingNotes()
@@ -28,5 +30,7 @@ def collect_notes(counter: StepCounter) -> TrainingNotes | None:
     cut_short = counter.partial and not counter.planned
     report = counter.report
     if cut_short or report.resumed or report.closing or report.columns:
-        return TrainingNotes(cut_short, report.resumed, report.closing, report.columns)
+        return TrainingNotes(
+            cut_short, report.resumed, report.closing, report.columns, report.best_round, report.by_trainer
+        )
     return None

@@ -19,7 +19,7 @@ from umbel.report.units import in_bytes, in_grams, in_seconds
 MISSING = "–"
 AT_HOME = "The local row leaves out what each model scores on its own silo's data, which can flatter training alone."
 NO_SITES = (
-    "Umbel can test these models at the other silos only for up to 20 listed silos, without a script or differential "
+    "Umbel can test these models at the other silos only for up to 20 listed silos, and without differential "
     "privacy. Test the models in the local run's folder on common data."
 )
 

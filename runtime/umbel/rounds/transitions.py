@@ -408,8 +408,7 @@ def _has_unspent_evaluators(state: State) -> bool:
 def _evaluation_due(state: State) -> bool:
     every = state.settings.evaluate_every
     committed = state.saved.committed
-    is_last = committed >= state.settings.total or state.saved.is_closed
-    return state.settings.may_evaluate and (committed % every == 0 or is_last)
+    return state.settings.may_evaluate and (committed % every == 0 or committed >= state.settings.total)
 
 
 def _initial_evaluation_due(state: State) -> bool:

@@ -55,6 +55,10 @@ class ScriptFailed(Unsupported):
     """The error for a job's script that has ended with an error. The text has the script's line."""
 
 
+class FailedAfterLoop(ScriptFailed):
+    """The error for a script that has failed in the code that follows its training."""
+
+
 class Done(UmbelError):
     """The answer of a script that has ended, or that does not validate the task's model. It is no failure."""
 

@@ -13,6 +13,7 @@ from umbel.core.training_notes import NO_NOTES
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import SESSION
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING, SiloTable
 from umbel.simulation.clients import SCRIPT_ENDED, Clients
 from umbel.simulation.network import ReceivedReplies, VirtualNetwork
@@ -86,6 +87,8 @@ class AnswerHandler:
             notes.resumed,
             notes.closing,
             columns=notes.columns,
+            best_round=notes.best_round,
+            by_trainer=notes.by_trainer,
         )
         self.arriving = trained.states[place]
         arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies)
@@ -119,7 +122,7 @@ class AnswerHandler:
         self._complain(f"{silo}: {fault}")
         if fault.failure is not None:
             self._silos.failed(silo, kind, fault.failure)
-        return "DECLINE_ERROR"
+        return FAILED_AFTER_LOOP if fault.after_loop and kind == TRAINING else "DECLINE_ERROR"
 
     def _refused(self, silo: str, what: str, fault: str) -> None:
         if fault:

@@ -6,16 +6,20 @@ one more script trains on all data, and those of the silos only validate its mod
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import contextlib
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
-from umbel.sdk.api import ScriptFailed, Unsupported
+from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, changed
 from umbel.sdk.step_counter import StepCounter
-from umbel.simulation.clients import ClientError
+from umbel.simulation.clients import SCRIPT_ENDED, ClientError
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import CENTRAL, FILE, SimulationPlan
 from umbel.simulation.simulator import Simulator
@@ -29,8 +33,33 @@ class ScriptedSilos(OneByOne):
         app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
         super().__init__(app, plan, job)
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
+        self._test_folder: Path | None = None  # see `as_test_silos`
+
+    @contextlib.contextmanager
+    def as_test_silos(self) -> Iterator[None]:
+        """After the training, starts the scripts anew to validate any model. They do not overwrite their own files."""
+        self.close()
+        with tempfile.TemporaryDirectory(prefix="umbel-sites-") as folder, contextlib.closing(self):
+            self._test_folder = Path(folder)
+            yield
+
+    def _test(self, work: TaskBatch) -> list[Measurement | FailedCall]:
+        (silo,) = work.silos
+        app = self._app(silo)
+        assert isinstance(app, ScriptClient)
+        app.only_tests = True
+        answers = super().measure(work)
+        if answers == [SCRIPT_ENDED]:  # its early stopping has counted the models before this one
+            app.close()
+            answers = super().measure(work)
+        return answers
+
+    def handle_error(self, method: str, error: BaseException) -> FailedCall:
+        return replace(super().handle_error(method, error), after_loop=isinstance(error, FailedAfterLoop))
 
     def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
+        if self._test_folder:
+            return self._test(work)
         found = super().measure(work)
         for silo, answer in zip(work.silos, found, strict=True):
             if isinstance(answer, Measurement) and self.plan.baseline == "local":
@@ -38,6 +67,9 @@ class ScriptedSilos(OneByOne):
         return found
 
     def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
+        if self._test_folder:
+            (self._test_folder / silo).mkdir(exist_ok=True)
+            return changed(super().context(silo, call, **fields), role="Evaluate", state_dir=self._test_folder / silo)
         if self.plan.baseline == "local":
             if call is not None:
                 call.published = self._own.get(silo, {})

@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator
 from umbel.aggregation.release import Floors, Releaser
 from umbel.core.task_batch import FailedCall, TaskBatch
 from umbel.simulation.baselines import Baseline, LocalBaseline
+from umbel.simulation.clients import SCRIPT_ENDED
+from umbel.simulation.scripts import ScriptedSilos
 from umbel.simulation.simulator import Simulator
 
 MOST_SILOS = 20  # the local models need the square of this many evaluations
@@ -20,6 +22,13 @@ SiteMetrics = dict[str, dict[str, dict[str, float]]]  # by the silo that has tra
 
 def at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> SiteMetrics:
     """A site with fewer held-out examples than ``minExamples`` gets no metrics, as in a real job."""
+    if isinstance(simulator.clients, ScriptedSilos):
+        with simulator.clients.as_test_silos():
+            return _evaluate_at_sites(simulator, complain)
+    return _evaluate_at_sites(simulator, complain)
+
+
+def _evaluate_at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> SiteMetrics:
     spec = simulator.clients.plan.job.spec
     ranges = {metric.name: metric.range for metric in spec.metrics}
     floors = Floors(1, spec.privacy.min_examples)
@@ -29,7 +38,8 @@ def at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -
         sites = found[owner]
         for work, (answer,) in simulator.clients.evaluate_each(_evaluations(simulator, owner)):
             if isinstance(answer, FailedCall):
-                complain(f"{work.silos[0]}: {answer}")
+                if answer != SCRIPT_ENDED:  # a script need not validate
+                    complain(f"{work.silos[0]}: {answer}")
                 continue
             releaser = Releaser(ranges, floors)
             sums = releaser.reducer()

@@ -131,7 +131,9 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
     if isinstance(result, DeclinedReply) and result.done:
         return running.declined(pb.DECLINE_DONE)
     if isinstance(result, DeclinedReply):
-        return running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
+        decline = running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
+        decline.after_loop = result.after_loop
+        return decline
     named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}
     if isinstance(result, EvaluationReply):
         named["pooled"] = {name: pb.Cells(**cells) for name, cells in result.pooled.items()}
@@ -145,6 +147,8 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         cut_short=result.cut_short,
         resumed=result.resumed,
         closing=result.closing,
+        best_round=result.best_round,
+        by_trainer=result.by_trainer,
         lost_rounds=result.lost_rounds,
         gradients=result.gradients,
         scalars=result.scalars,

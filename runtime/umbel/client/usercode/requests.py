@@ -103,6 +103,8 @@ class TrainingReply:
     columns: Sequence[str] = ()
     resumed: bool = False
     closing: bool = False
+    best_round: int = 0
+    by_trainer: bool = False
     lost_rounds: int = 0
 
 
@@ -138,6 +140,7 @@ class DeclinedReply:
     unsupported: bool = False
     failure: Message | None = None
     done: bool = False  # see `umbel.sdk.api.Done`
+    after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
 
 
 Result = TrainingReply | EvaluationReply | DeclinedReply

@@ -86,7 +86,7 @@ class ComparisonRunner:
             name = re.sub(r"[^\w=.-]+", "_", f"{number + 1}-{name}", flags=re.ASCII)[:LONGEST_NAME]
         run = RunDirectory.create(self.folder / name / f"seed-{seed}", prepared.path, {}, text=prepared.text)
         spec = plan.job.spec
-        repeatable = not spec.app.script and not spec.privacy.differential_privacy  # their evaluations are not
+        repeatable = not spec.privacy.differential_privacy  # each evaluation would spend budget
         plan = dataclasses.replace(
             plan, by_site=self._has_baseline and repeatable and 0 < len(plan.silos) <= MOST_SILOS
         )
