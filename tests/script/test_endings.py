@@ -56,7 +56,7 @@ def test_best_and_last_weights_are_never_averaged(
     assert said in warnings if said else not warnings
     assert "differ in length" not in warnings
     if THE_LAST not in said:
-        assert run.metrics == {"loss": pytest.approx(level)}
+        assert run.history[-1]["loss"] == pytest.approx(level)
 
 
 @pytest.mark.parametrize("command", ["simulate", "run"])

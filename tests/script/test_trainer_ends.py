@@ -119,4 +119,4 @@ def test_a_job_in_which_a_silo_loses_its_files(tmp_path: Path) -> None:
     study.mark("silo-1", "evict")
     run = study.run("overfitting.py", "{data}", "transformers", "best", rounds={"total": 10, "quorum": 2})
     assert not (study.data["silo-1"] / "evict").exists()
-    assert (run.outcome, run.model["level"].item(), run.metrics) == ("Complete", 1, {"loss": 0})
+    assert (run.outcome, run.model["level"].item(), run.history[-1]["loss"]) == ("Complete", 1, 0)

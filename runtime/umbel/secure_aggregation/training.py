@@ -19,7 +19,8 @@ MASKED = "masked"  # the codec in the header of a masked update
 
 # The only fields that are copied into what the server gets.
 PLAIN_EVALUATION_FIELDS = ("job_uid", "round", "attempt", "epoch", "columns")
-PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", "closing", "lost_rounds")
+CLOSING_FIELDS = ("closing", "best_round", "by_trainer")  # a trainer chooses its best round by pooled metrics
+PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", *CLOSING_FIELDS, "lost_rounds")
 
 
 def mask_update(

@@ -15,6 +15,7 @@ from umbel.script.weights import TreeWeights
 
 best = next(Path(sys.argv[1]).glob("best-*"), Path("missing"))
 model = {"level": np.zeros(1)}
+levels = []
 run = TrainerRun(script._run.hand_over(), is_test_silo=False, examples=None, held_out=None, steps=None, keep=())
 script._run = run
 run.closes_by = "load_best_model_at_end"
@@ -25,6 +26,7 @@ with run.fitting("train"):
         run.begin_round(1)
         model["level"] += 1
         run.end_round()
+        levels.append(model["level"].copy())
     if best.exists():
-        model["level"][:] = int(best.name[-1])
+        model["level"][:] = levels[int(best.name[-1]) - 1]
 run.report_final(lambda: 16, {"eval_loss": model["level"].item()})

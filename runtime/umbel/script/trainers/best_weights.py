@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from umbel.common.closing import LOST_BEST
+from umbel.common.closing import LOST_BEST, NO_GLOBAL_MODEL
 from umbel.script.trainers.best_files import BestFiles
 
 ROUNDS = "rounds.json"  # in our checkpoint
@@ -25,6 +25,7 @@ class BestWeights:
         self.list_paths: Callable[[], Sequence[str]] = tuple
         self.files = BestFiles()
         self._round_by_digest: dict[str, int] = {}  # of each global model that the trainer has had
+        self._knows_all_rounds = True
         self._are_missing = False
 
     def note_model(self, digest: bytes, round_: int) -> None:
@@ -32,13 +33,14 @@ class BestWeights:
 
     def save(self, checkpoint: Path) -> bool:
         """Returns whether the files were copied too. Raises OSError."""
-        (checkpoint / ROUNDS).write_text(json.dumps(self._round_by_digest))
+        (checkpoint / ROUNDS).write_text(json.dumps([self._round_by_digest, self._knows_all_rounds]))
         return self.files.save(self._list_local_paths(), checkpoint)
 
     def restore(self, checkpoint: Path) -> None:
         # A checkpoint of 0.6.0 has neither, and the disk may be full. `check_files` finds out whether that matters.
+        self._knows_all_rounds = False
         with contextlib.suppress(OSError):
-            self._round_by_digest = json.loads((checkpoint / ROUNDS).read_bytes())
+            self._round_by_digest, self._knows_all_rounds = json.loads((checkpoint / ROUNDS).read_bytes())
             self.files.restore(checkpoint)
 
     def check_files(self) -> None:
@@ -46,10 +48,10 @@ class BestWeights:
         self._are_missing = not all(map(os.path.exists, self._list_local_paths()))
 
     def find_round(self, digest: bytes, last_digest: bytes) -> int:
-        """Returns the round of the weights with this digest, `LOST_BEST`, or 0 if they are no global model."""
+        """Returns the round of the weights with this digest, or one of the values in `umbel.common.closing`."""
         if self._are_missing and digest == last_digest:
             return LOST_BEST
-        return self._round_by_digest.get(digest.hex(), 0)
+        return self._round_by_digest.get(digest.hex(), NO_GLOBAL_MODEL if self._knows_all_rounds else 0)
 
     def _list_local_paths(self) -> list[str]:
         return [path for path in self.list_paths() if "://" not in path]
