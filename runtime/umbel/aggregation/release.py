@@ -19,6 +19,7 @@ from fractions import Fraction
 from typing import Any
 
 from umbel.aggregation.details import compute_details
+from umbel.aggregation.gains import GainTotal
 from umbel.sdk import pooled
 
 NOT_FINITE = "not_finite"
@@ -115,7 +116,7 @@ class MetricTotal:
         (kind,) = self.kinds
         if kind:
             return min(max(pooled.value_of(kind, self.cells), low), high)
-        return float(self.total / self.examples)  # each silo's value was clipped already
+        return pooled.to_float(self.total / self.examples)  # each silo's value was clipped already
 
     def details(self, min_count: int) -> dict[str, Any]:
         """Returns a pooled metric's interval and counts, if it has one label for each example."""
@@ -138,6 +139,7 @@ class Reducer:
     examples: int = 0
     dropped: Counter[str] = field(default_factory=Counter)
     sums: dict[str, MetricTotal] = field(default_factory=lambda: defaultdict(MetricTotal))
+    gains: dict[str, GainTotal] = field(default_factory=dict)  # see `umbel.core.gain_keeper`
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
         """Add the metrics of one silo. Without examples they are ignored."""

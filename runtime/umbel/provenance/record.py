@@ -74,6 +74,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
             "partialUpdates": sum(attempt.get("partial", 0) for attempt in committed.values()),
         },
         "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
+        **({"gains": origin.gains[str(round)]} if str(round) in origin.gains else {}),
         "privacy": _describe_privacy(origin, history),
         "personalModels": origin.personal_models,
         "repeatable": not obstacles,
@@ -121,6 +122,8 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
         yield "in buffered mode, the order of the updates counts"
     if len(committed) < round:
         yield f"the history lacks {round - len(committed):,} of the {round:,} rounds"
+    if origin.lost_rounds:
+        yield f"a restore has lost the epochs of {origin.lost_rounds:,} of the rounds"
     if origin.script_resumed:
         yield "a script has resumed from a checkpoint"
     elif "script" in spec["app"] and origin.outcome != "Complete":

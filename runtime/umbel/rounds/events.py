@@ -27,6 +27,7 @@ class Joined:
     examples: int
     reconnected: bool = False
     participations_left: int = 0
+    repeats_for_free: bool = False  # see `umbel.rounds.budget`
 
 
 @value
@@ -128,6 +129,7 @@ class EvaluationArrived:
     examples: int
     metrics: Mapping[str, float]
     columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
+    baselines: tuple[tuple[str, float], ...] = ()  # only `umbel.core.gain_keeper` reads them
 
 
 @value

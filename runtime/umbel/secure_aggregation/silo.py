@@ -34,6 +34,7 @@ from umbel.wire import umbel_pb2 as pb
 CHUNK_BYTES = 60_000  # of masked metrics in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
 START_AGAIN = "a second one could reveal the difference, so start a new job from the last model, with another seed"
+UNWRITABLE = "the journal of sums cannot be written"
 NO_CENSUS = (
     "the server or a silo runs Umbel 0.3 or older, so the server learns which metrics each silo has a value for; "
     "update that side"
@@ -73,6 +74,7 @@ class OpenSum:
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
     steps: list[int] = field(default_factory=list)
     metrics: PendingMetrics | None = None
+    min_survivors: int = 0  # see `MetricWords`
     revealed: bool = False
     out: bool = False
 
@@ -166,7 +168,7 @@ class MaskingSilo:
                 # They stayed pending until now, because a dropout before this step makes the sum begin again.
                 if self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
                     del self.pending_metrics[open_sum.context.kind]
-                yield from self._mask_metrics(silo_sum, open_sum.metrics.reducer)
+                yield from self._mask_metrics(open_sum, silo_sum, open_sum.metrics.reducer)
         elif kind == "survivors":
             signature = silo_sum.confirm(step.survivors.names)
             self._check_survivors(open_sum, silo_sum)
@@ -248,11 +250,12 @@ class MaskingSilo:
             old_silos = ", ".join(sorted(silo for silo, keys in silo_sum.keys.items() if not keys.carries))
             raise Objection(f"{old_silos if silo_sum.context.carries else 'the server'}: {OLD_ENCODING}")
 
-    def _mask_metrics(self, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
+    def _mask_metrics(self, open_sum: OpenSum, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
         """Yields the masked vector in chunks, as the fields of SumSteps."""
         terms = self.terms
         entries = silo_sum.census.values() if silo_sum.context.census else None
         layout = MetricWords(silo_sum.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
+        open_sum.min_survivors = layout.min_survivors
         long_numbers = layout.long_numbers() if silo_sum.has_carries else []
         blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), long_numbers)
         data = b"".join(block.tobytes() for block in blocks)
@@ -265,6 +268,8 @@ class MaskingSilo:
         earlier = self._journal.find(open_sum.context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
+        if len(silo_sum.survivors) < open_sum.min_survivors:
+            raise Objection("after these dropouts, a gain of spec.results.compareWith could rest on too few silos")
         if open_sum.context.kind == UPDATES and sum(entry.survivors.values()) < self.terms.min_examples:
             raise Objection("the survivors have fewer examples than spec.privacy.minExamples")
         return entry
@@ -275,7 +280,7 @@ class MaskingSilo:
             if open_sum.context.kind != ANSWERS:
                 self._journal.write(open_sum.context, self._check_survivors(open_sum, silo_sum))
         except OSError as error:
-            raise Objection(f"the journal of sums cannot be written: {error.strerror}") from None
+            raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
 
     # ---- for the tasks whose results are summed
 
@@ -286,7 +291,17 @@ class MaskingSilo:
     def find_required_steps(self, open_sum: OpenSum) -> list[int] | None:
         """If this round was unmasked before, returns the done and planned steps that the training has to repeat."""
         earlier = self._journal.find(open_sum.context)
-        return earlier.steps if earlier and earlier.round == open_sum.context.round else None
+        if earlier and earlier.round == open_sum.context.round:
+            return earlier.steps
+        # Those who have unmasked a sum are a majority, so one is in this sum too. Its signed keys name the survivors.
+        peers_keys = open_sum.sum.keys.values() if open_sum.sum else ()
+        was_unmasked = any(self.silo in keys.bound for keys in peers_keys)
+        return self._journal.find_uploaded_steps(open_sum.context) if was_unmasked else None
+
+    def knows_required_steps(self, open_sum: OpenSum) -> bool:
+        """False while only the peers' keys, which have not come yet, can tell whether an update was unmasked."""
+        has_peers_keys = open_sum.sum is not None and bool(open_sum.sum.keys)
+        return has_peers_keys or self._journal.find_uploaded_steps(open_sum.context) is None
 
     def mask(
         self,
@@ -307,5 +322,10 @@ class MaskingSilo:
         if self.find_required_steps(open_sum) not in (None, open_sum.steps):
             raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
         silo_masks = open_sum.sum.take_masks()
+        if open_sum.context.kind == UPDATES:
+            try:
+                self._journal.note_upload(open_sum.context, open_sum.steps)
+            except OSError as error:
+                raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
         numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()
         return lambda: masks.mask_blocks(blocks(), silo_masks, numbers_to_carry)

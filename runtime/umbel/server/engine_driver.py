@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TypeVar
 
+from umbel.common.protocol_features import FREE_REPEATS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
@@ -87,7 +88,8 @@ class EngineDriver:
         """Returns the engine's view. It shows the end of the job only after its last round is released and saved."""
         view = self.engine.view(self.clock())
         ended = view.phase in TERMINAL and not self.finished.is_set()
-        return replace(view, phase="Releasing", reason=RELEASING, message="") if ended else view
+        view = replace(view, phase="Releasing", reason=RELEASING, message="") if ended else view
+        return self.coordinator.recorder.gains.complete_view(view)
 
     async def run(self) -> None:
         """Do the queued steps until the job has ended and its state is saved, or until `stop`."""
@@ -126,7 +128,12 @@ class EngineDriver:
         self.exchange.joined(channel.silo, features)
         self.feed(
             ev.Joined(
-                channel.silo, channel.number, declare.num_examples, declare.reconnected, declare.participations_left
+                channel.silo,
+                channel.number,
+                declare.num_examples,
+                declare.reconnected,
+                declare.participations_left,
+                FREE_REPEATS in features,
             )
         )
 

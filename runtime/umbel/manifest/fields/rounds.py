@@ -77,8 +77,8 @@ class Rounds(Part):
         default=600,
         ge=1,
         le=7 * DAY,
-        description="Time from the opening of a round to its deadline. An absent silo is waited for a tenth of it. "
-        "Raising it extends the open round; lowering it applies from the next one.",
+        description="Time from the opening of a round to its deadline. An absent silo is waited for about one "
+        "round, and at most this long. Raising it extends the open round; lowering it applies from the next one.",
     )
     gather_seconds: Integer | None = Field(
         default=None,
@@ -226,6 +226,14 @@ class Results(Part):
         description="Also publish each silo's own metrics or estimates, under its name. Only silos that consent take "
         "part, by their site file's policy.privacy.allowResultsBySilo and their approval. privacy.minExamples holds "
         "for each silo. Secure aggregation does not mask these values.",
+    )
+    compare_with: tuple[Literal["Alone", "Initial"], ...] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=2,
+        description="Publish by how much the last model's metrics differ from these baselines, as a mean over the "
+        "training silos with a paired interval. Alone: each silo's shared trial; rounds.total then cannot change. "
+        "Initial: the initial model, which needs evaluation.initial. Needs 5 silos, or 2 with bySilo. Default: none.",
     )
 
 

@@ -157,7 +157,8 @@ class Publication:
             self._between.down += traffic.down
             self._stored = self._shown.after(record)
             return
-        if record.examples is not None:
+        # How well updates compress depends on their values, which have no noise yet if the server adds it.
+        if record.examples is not None and self._privacy.get("unit") != "Member":
             traffic.count_compression()
         record.bytes_up = traffic.up + self._between.up
         record.bytes_down = traffic.down + self._between.down
@@ -234,6 +235,7 @@ class Publication:
             "metrics": self._shown.latest,
             "history": self._shown.pooled_rounds(),
             **({"initial": without_silos(self._shown.initial)} if self._shown.initial else {}),
+            **({"gains": list(view.gains)} if view.gains else {}),
             "curve": list(self._shown.curve),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,
