@@ -15,6 +15,7 @@ from safetensors.numpy import load_file
 from umbel.client.loader import importing
 from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
+from umbel.export.folder import export_model
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.built import Job
 from umbel.manifest.fields.app import App
@@ -105,6 +106,28 @@ class Run:
     def warnings(self) -> list[str]:
         """What did not go as asked, although the job may be Complete."""
         return reporting.all_warnings(RunDirectory.open(self.path))
+
+    def export(
+        self, folder: str | Path, *, best: bool = False, merge: bool = False, model: str | Path | None = None
+    ) -> Path:
+        """Writes the model as a folder that loads without Umbel, as `umbel export` does, and returns its path.
+
+        The job's code builds the model in a child process. After `umbel.attach`, it has to be in the working directory.
+
+        Args:
+            folder: A new or an empty folder.
+            best: Whether to take the model that ``spec.model.keep`` has kept, and not the last one.
+            merge: Whether to fold an adapter of peft into its base.
+            model: A silo's own file, for a job with private parameters.
+
+        Raises:
+            UmbelError: The code no longer makes this model, or the folder is not empty. Nothing is written then.
+        """
+        check_not_importing("Run.export")
+        saved = export_model(self.path, Path(folder), model=Path(model) if model else None, best=best, merge=merge)
+        for warning in saved.warnings:
+            warnings.warn(warning, stacklevel=2)
+        return Path(folder)
 
     def _repr_html_(self) -> str:
         return reporting.for_notebook(RunDirectory.open(self.path))

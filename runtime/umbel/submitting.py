@@ -29,6 +29,7 @@ class SubmittedJob(ABC):
     Attributes:
         name: The job's name.
         namespace: The job's namespace at the hub.
+        code: The folder with the job's code on this machine, for `Run.export`. It is None after `umbel.attach`.
 
     Example:
         >>> job = umbel.submit(umbel.Job("client:app", name="paused", image="registry.example.org/study:1"))
@@ -40,6 +41,7 @@ class SubmittedJob(ABC):
 
     name: str
     namespace: str
+    code: Path | None = None
 
     @abstractmethod
     def wait(self, *, out: str | Path | None = None, quiet: bool = False, timeout: float | None = None) -> Run:
@@ -118,7 +120,9 @@ def submit(
         raise JobError([Fault("spec.app.image", "is missing, and a hub runs only images", remedy)])
     # The manifest goes as it was written, so that the hub fills in its own defaults.
     manifest = mapping(path) if text is None else yaml.safe_load(text)
-    return _connect(kubeconfig, context).create(manifest, namespace or manifest["metadata"].get("namespace"))
+    submitted = _connect(kubeconfig, context).create(manifest, namespace or manifest["metadata"].get("namespace"))
+    submitted.code = path.resolve().parent
+    return submitted
 
 
 def attach(

@@ -1,0 +1,46 @@
+"""``umbel export``: writes a job's model as a folder that loads without Umbel."""
+
+from __future__ import annotations
+
+import signal
+from pathlib import Path
+
+import click
+
+from umbel.cli.options import OUT
+from umbel.export.card import CARD
+from umbel.export.folder import export_model
+
+
+@click.command("export")
+@click.argument("path", metavar="RUN|JOB", type=click.Path(path_type=Path))
+@click.option(*OUT, required=True, type=click.Path(path_type=Path), help="The folder to write: a new or an empty one.")
+@click.option("--model", type=click.Path(path_type=Path), help="The model's file: from a hub, or a silo's own.")
+@click.option("--best", is_flag=True, help="Take the run's best model, which spec.model.keep has kept.")
+@click.option("--merge", is_flag=True, help="Fold an adapter of peft into its base, and write the whole model.")
+def export_command(path: Path, out: Path, model: Path | None, best: bool, merge: bool) -> int:
+    """Write a trained model as a folder that loads without Umbel.
+
+    RUN is the directory of a local run or a simulation. JOB is a manifest, or a folder with a job.yaml, and needs
+    --model.
+
+    The job's code builds the model on this machine, so its packages have to be installed. A script runs up to its loop,
+    with spec.app.sample as {data}. The folder gets the model in its framework's format, its features, classes and
+    scaler, and a model card.
+
+    \b
+    umbel export runs/my-job-… -o served
+    umbel export job.yaml --model model.safetensors -o served
+    """
+    # TERM then acts like Ctrl-C, after which the unfinished files are removed.
+    earlier_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        saved = export_model(path, out, model=model, best=best, merge=merge)
+    finally:
+        signal.signal(signal.SIGTERM, earlier_handler)
+    click.echo(f"wrote {out}: {saved.content}. Its card is {out / CARD}. Load it with:")
+    for line in (f"folder = {str(out)!r}", *saved.loading):
+        click.echo(f"  {line}")
+    for warning in saved.warnings:
+        click.echo(f"umbel: warning: {warning}", err=True)
+    return 0

@@ -1,0 +1,64 @@
+"""``python -m umbel.export REQUEST``: builds the job's model as its server did, and saves it with the trained values.
+
+The answer is in a file. The exit code is 1 if stderr has something to add to it, such as a traceback.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import traceback
+from functools import partial
+from pathlib import Path
+
+from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
+from umbel.client.loader import LoadError, load, print_cause
+from umbel.client.scripts.client import ScriptClient
+from umbel.common.processes import lifeline
+from umbel.common.script_command import ScriptCommand
+from umbel.errors import UmbelError, described, place_of
+from umbel.export import formats
+from umbel.export.messages import ExportRequest
+from umbel.sdk.api import ScriptFailed, Unsupported
+from umbel.sdk.context import Context
+
+NEEDS = "an export needs the job's code, packages and files, and has looked in {}"
+
+
+def main(request: ExportRequest) -> int:
+    try:
+        _export(request)
+    except LoadError as error:
+        print_cause(error)
+        fault = f"{error}; {NEEDS.format(request.code)}"
+    except ScriptFailed as error:
+        fault = f"{error}; {NEEDS.format(request.workdir)}"
+    except (UmbelError, Unsupported) as error:
+        fault = str(error)
+    except (Exception, SystemExit) as error:
+        traceback.print_exc()
+        fault = f"building the model raised {described(error)} ({place_of(error)}); {NEEDS.format(request.workdir)}"
+    else:
+        return 0
+    formats.write_answer(request, fault)
+    return 1
+
+
+def _export(request: ExportRequest) -> None:
+    # What the code writes is thrown away. A script gets such a working directory with its own process.
+    scratch = "" if ScriptCommand.of(request.reference) else os.path.dirname(request.answer)
+    with prepared(UserProcess(StartedBy.SERVER, (scratch, request.workdir))):
+        app = load(request.reference, [request.code])
+    context = Context(config=request.config, seed=request.seed)
+    if isinstance(app, ScriptClient):
+        app.use_model(context, partial(formats.export_script_model, request))
+    else:
+        formats.export_client_model(request, app, context)
+
+
+if __name__ == "__main__":
+    lifeline.hold()
+    code = main(ExportRequest(**json.loads(Path(sys.argv[1]).read_text("utf-8"))))
+    sys.stderr.flush()
+    os._exit(code)  # the user's code may have left a thread that would keep the process alive

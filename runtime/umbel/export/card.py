@@ -1,0 +1,99 @@
+"""Writes what goes beside an exported model: its card, and its features, classes and scaler.
+
+The record names the silos, so it is not copied. The card takes only numbers and fixed words from it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+from typing import Any
+
+from umbel.export.messages import ExportError, SavedModel
+from umbel.export.source import Source
+from umbel.provenance.origin import SIMULATION
+from umbel.provenance.record_file import Record, locate_record
+from umbel.sdk.data_names import DataNames, divisors_of
+
+CARD = "README.md"
+DATA = "data.json"
+MEANINGS = {
+    "features": "the input columns, in their order",
+    "classes": "the name of each output, by its position",
+    "scaler": "give the model `(x - mean) / scale`",
+    "prepared": "the result of the job's preparation",
+}
+
+
+def write_card(folder: Path, source: Source, saved: SavedModel) -> None:
+    lines = [f"# {source.job.metadata.name}", "", f"This folder holds {saved.content}.", ""]
+    lines += ["## Load it", "", "```python", 'folder = "."  # the path of this folder', *saved.loading, "```", ""]
+    lines += [f"It was written with {', '.join(map(_with_version, saved.packages))}.", ""]
+    data = _describe_data(source.names)
+    if data:
+        (folder / DATA).write_text(json.dumps(data, indent=2, ensure_ascii=False) + "\n", "utf-8")
+        lines += [f"`{DATA}` describes its inputs and outputs:", ""]
+        lines += [*(f"- `{key}`: {MEANINGS[key]}." for key in data), ""]
+    lines += ["## Training", ""]
+    if source.record is None:
+        lines.append("The model came without a record, so its rounds, its metrics and the privacy spent are unknown.")
+    else:
+        try:
+            lines += _describe_training(source.record)
+        except (KeyError, TypeError, ValueError, AttributeError):
+            raise ExportError(f"{locate_record(source.model)}: is damaged; restore it, or move it away") from None
+    (folder / CARD).write_text("\n".join(lines) + "\n", "utf-8")
+
+
+def _with_version(package: str) -> str:
+    try:
+        return f"{package} {version(package)}"
+    except PackageNotFoundError:  # it is installed under another name, as a nightly build is
+        return package
+
+
+def _describe_data(names: DataNames) -> dict[str, Any]:
+    prepared = names.prepared if names.prepared_json else {}
+    scaler = {}
+    # A preparation of the user's own may have something else under these names.
+    if all(_is_numbers(prepared.get(key), len(names.features)) for key in ("means", "deviations")):
+        scaler = {"mean": prepared["means"], "scale": divisors_of(prepared["means"], prepared["deviations"]).tolist()}
+    data = {"features": names.features, "classes": names.classes, "scaler": scaler, "prepared": prepared}
+    return {key: value for key, value in data.items() if value}
+
+
+def _is_numbers(value: Any, length: int) -> bool:
+    return isinstance(value, list) and len(value) == length and all(isinstance(item, int | float) for item in value)
+
+
+def _describe_training(record: Record) -> Iterator[str]:
+    spec = record["manifest"]["spec"]
+    kind = "simulated" if record["madeBy"] == SIMULATION else "federated"
+    baseline = record.get("simulation", {}).get("baseline")
+    method = f"as the {baseline} baseline" if baseline else f"with {spec['strategy']['name']}"
+    yield f"This is the model after round {record['round']} of a {kind} training {method}."
+    if record["outcome"] != "Complete":
+        yield "The job was not complete."
+    is_personal = bool(spec["model"]["localParameters"] or record["personalModels"])
+    yield ""
+    metrics = record["metrics"]["evaluate"]
+    if metrics:
+        measured = "each participant's personal model, and not this one alone," if is_personal else "it"
+        yield f"These metrics measure {measured} on held-out data, pooled over the participants."
+        yield from ("", "| metric | value |", "|---|---|")
+        yield from (f"| {name} | {value:.6g} |" for name, value in metrics.items() if value is not None)
+    else:
+        yield "The job has published no evaluation of this model."
+    yield from ("", "## Privacy", "", _describe_privacy(record["privacy"]))
+    if record["privacy"] and is_personal:
+        yield "That covers the shared model, and not a participant's personal or private weights."
+
+
+def _describe_privacy(privacy: dict[str, Any] | None) -> str:
+    if privacy is None:
+        return "The job had no differential privacy, so the weights may reveal something of the training data."
+    epsilon = "an unknown ε" if privacy["epsilon"] is None else f"ε = {privacy['epsilon']:.6g}"
+    spent = f"The job has spent {epsilon} at δ = {privacy['delta']:g}, with the unit `{privacy['unit']}`."
+    return spent if privacy["holds"] else f"{spent} This is no guarantee, since a simulation's noise is not secret."

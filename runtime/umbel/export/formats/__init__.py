@@ -1,0 +1,76 @@
+"""Loads the trained values into a model, and saves it. This runs in the process in which the job's code has built it.
+
+checks     whether the code still makes the model of the file
+tensors    plain arrays, for JAX, NumPy, scikit-learn and any other client
+keras, torch    a model of that framework; using one of these modules imports it
+transformers, peft    the torch modules that have `save_pretrained`
+state_dict    any other torch module
+reloading  loads their folders as a user would, and compares
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from umbel.client import initial
+from umbel.errors import UmbelError, described
+from umbel.export.formats import tensors
+from umbel.export.messages import ExportRequest, SavedModel
+from umbel.frameworks.common.model_builder import ModelBuilder
+from umbel.script.weights import Weights
+from umbel.sdk.api import Client
+from umbel.sdk.context import Context
+from umbel.sdk.seeding import seed_globals
+
+
+def export_script_model(request: ExportRequest, weights: Weights) -> None:
+    """Is called in the script's process, when that has reached its loop."""
+    if weights.model is None:
+        _answer_with(request, partial(tensors.export_tree, request, weights))
+    else:
+        _answer_with(request, partial(_export_object, request, weights.model, weights.processor))
+
+
+def export_client_model(request: ExportRequest, app: Client, context: Context) -> None:
+    """Raises whatever the user's code raises while it builds the model."""
+    if isinstance(app, ModelBuilder):
+        seed_globals(request.seed, 0, "")
+        model = app.build_model(context)
+        _answer_with(request, partial(_export_object, request, model, app.find_processor(context)))
+    else:
+        _answer_with(request, partial(tensors.export_initial, request, tensors.call_initial(request, app)))
+
+
+def _export_object(request: ExportRequest, model: Any, processor: Any) -> SavedModel:
+    # Keras comes first, since its models are torch modules too if that is its backend.
+    if "keras" in sys.modules and isinstance(model, sys.modules["keras"].Model):
+        from umbel.export.formats.keras import export_keras
+
+        return export_keras(request, model)
+    if "torch" in sys.modules and isinstance(model, sys.modules["torch"].nn.Module):
+        from umbel.export.formats.torch import export_module
+
+        return export_module(request, model, processor)
+    return tensors.export_estimator(request, model)
+
+
+def _answer_with(request: ExportRequest, export: Callable[[], SavedModel]) -> None:
+    """No exception may pass into a script, which could catch it and go on."""
+    try:
+        write_answer(request, export())
+    except UmbelError as error:
+        write_answer(request, str(error))
+    except Exception as error:  # each library has its own exceptions, also for a full disk
+        write_answer(request, f"the model's library cannot save it: {described(error)}")
+
+
+def write_answer(request: ExportRequest, answer: SavedModel | str) -> None:
+    """``answer``: what was saved, or why nothing was."""
+    content = " ".join(answer.split()) if isinstance(answer, str) else asdict(answer)
+    Path(request.answer).write_text(json.dumps(content), "utf-8")

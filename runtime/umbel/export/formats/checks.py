@@ -1,0 +1,48 @@
+"""Checks that the job's code still makes the model of a file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from umbel.export.messages import ExportError, ExportRequest
+from umbel.sdk.model_file import Unloaded, has_digest
+from umbel.tensors.layout import WRAPPERS
+
+OTHER_CODE = "the job's code no longer makes this model: use the code, the sample and the packages of the training"
+NO_ADAPTER = "--merge: the model has no adapter of peft; leave the option out"
+UNCHECKED = (
+    "the model's file has no digests of its frozen weights, so they were not checked; make sure that the base model "
+    "is that of the training, or export the hub's file"
+)
+
+
+def check_unloaded(request: ExportRequest, unloaded: Iterable[Unloaded], all_names: Iterable[str]) -> list[str]:
+    """Raises ExportError unless the tensors that the file lacks are the training's frozen ones. Returns warnings."""
+    # The file of an older job has the prefixes of torch's wrappers in its names.
+    digests = {WRAPPERS.sub("", name): digest for name, digest in (request.frozen or {}).items()}
+    removed = digests.keys() - {WRAPPERS.sub("", name) for name in all_names}
+    if removed:
+        raise ExportError(f"{request.model}: the model lacks the frozen {min(removed)!r}; {OTHER_CODE}")
+    warnings = []
+    for name, read, is_trained in unloaded:
+        digest = digests.get(WRAPPERS.sub("", name))
+        if digest is not None:
+            if not has_digest(read(), digest):
+                raise ExportError(
+                    f"{request.model}: the frozen {name!r} has other values than in the training; use the same base "
+                    "model, code, sample and packages, and the same kind of device"
+                )
+        elif not np.isfinite(read()).all():  # such as a mask, which is in no job's model
+            continue
+        elif request.frozen is None and not is_trained:
+            warnings = [UNCHECKED]
+        else:
+            raise ExportError(f"{request.model}: has no {name!r}; {OTHER_CODE}")
+    return warnings
+
+
+def refuse_merge(request: ExportRequest) -> None:
+    if request.merge:
+        raise ExportError(NO_ADAPTER)

@@ -1,0 +1,28 @@
+"""Saves a Keras model as a ``.keras`` file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_merge
+from umbel.export.messages import ExportRequest, SavedModel
+from umbel.frameworks.keras.adapter import load_file
+from umbel.frameworks.keras.names import weights_by_name
+from umbel.sdk.model_file import ModelFile
+
+FILE = "model.keras"
+
+
+def export_keras(request: ExportRequest, model: Any) -> SavedModel:
+    refuse_merge(request)
+    unloaded = load_file(model, ModelFile(request.model, mapped=True), OTHER_CODE)
+    warnings = check_unloaded(request, unloaded, weights_by_name(model))
+    # The optimizer's state is not the training's, and a loss of the user's own would be needed to load the file.
+    model.compile(optimizer=None)
+    model.save(Path(request.folder, FILE))
+    loading = [
+        "import keras",
+        f'model = keras.saving.load_model(f"{{folder}}/{FILE}")  # pass classes of your own as custom_objects',
+    ]
+    return SavedModel("a Keras model", loading, ["keras"], warnings)

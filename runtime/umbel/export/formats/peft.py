@@ -1,0 +1,196 @@
+"""Saves an adapter of peft so that it loads as the trained model, or folds it into its base.
+
+peft saves what was trained. A frozen weight that the base's own files lack, such as a new pooler or the embedding of an
+added token, would be random after loading. So such weights are added to the adapter's file, from which peft loads them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import peft
+import torch
+from peft.tuners.tuners_utils import BaseTunerLayer
+from safetensors.torch import load_file
+from transformers import PreTrainedModel
+
+from umbel.export.formats.reloading import LoadingCall, LoadsOtherModel, check_equal, find_differing
+from umbel.export.formats.state_dict import write_tensors
+from umbel.export.formats.transformers import name_widest_dtype, save_processor
+from umbel.export.messages import ExportError, ExportRequest, SavedModel
+from umbel.frameworks.torch.loading import without_replaced
+from umbel.frameworks.torch.tensors import unwrapped_state_dict
+
+WEIGHTS = "adapter_model.safetensors"
+CONFIG = "adapter_config.json"
+PACKAGES = ["peft", "transformers", "torch"]
+LOADERS = {
+    "CAUSAL_LM": peft.AutoPeftModelForCausalLM,
+    "SEQ_2_SEQ_LM": peft.AutoPeftModelForSeq2SeqLM,
+    "SEQ_CLS": peft.AutoPeftModelForSequenceClassification,
+    "TOKEN_CLS": peft.AutoPeftModelForTokenClassification,
+    "QUESTION_ANS": peft.AutoPeftModelForQuestionAnswering,
+    "FEATURE_EXTRACTION": peft.AutoPeftModelForFeatureExtraction,
+}
+# Keys of a config that change no prediction, or that loading sets by itself.
+NO_OPTIONS = ("architectures", "dtype", "label2id", "transformers_version", "use_cache", "vocab_size")
+
+
+def has_adapter_format(module: torch.nn.Module) -> bool:
+    """An adapter inside a module of the user's own has none, and is saved as a part of that."""
+    return isinstance(module, peft.PeftModel | PreTrainedModel) and hasattr(module, "peft_config")
+
+
+def save_adapter(request: ExportRequest, model: Any, processor: Any) -> SavedModel:
+    """``model``: a PeftModel, or a model of transformers after `add_adapter`. Raises ExportError."""
+    folder = Path(request.folder)
+    base = model.get_base_model() if isinstance(model, peft.PeftModel) else model
+    try:
+        adapter = _save_active_adapter(model, folder)
+        if not isinstance(base, PreTrainedModel):
+            return _add_whole_base(model, folder)
+        location = _locate_base(base, folder, request.workdir)
+        processor_lines = save_processor(processor, folder)  # peft resizes the embeddings to this tokenizer
+        call = _choose_call(model, base, adapter, location)
+        # Of a prompt encoder, peft saves only the output.
+        ignored = {*model.peft_config, "prompt_encoder"} - {adapter}
+        missing = find_differing(model, call.load(folder), ignored)
+        if missing:
+            _add_tensors(missing, folder)
+            check_equal(model, call.load(folder), ignored)
+    except LoadsOtherModel as difference:
+        raise ExportError(
+            f"the adapter's folder would not load as the trained model: {difference}; export the whole model with --merge"
+        ) from None
+    unused = sorted(model.peft_config.keys() - {adapter})
+    warnings = [f"the adapter {name!r} is not active, and is left out" for name in unused]
+    content = f"an adapter of peft, which needs the base model `{location}`"
+    return SavedModel(content, call.format_lines("model") + processor_lines, PACKAGES, warnings)
+
+
+def _save_active_adapter(model: Any, folder: Path) -> str:
+    """Returns its name."""
+    is_wrapped = isinstance(model, peft.PeftModel)
+    active = model.active_adapters if is_wrapped else model.active_adapters()
+    if len(active) != 1:
+        raise LoadsOtherModel(f"{len(active)} adapters are active, and a folder holds one")
+    model.save_pretrained(str(folder), **({"selected_adapters": active} if is_wrapped else {}))
+    # peft puts an adapter that is not called "default" into a subfolder.
+    subfolder = folder / active[0]
+    if subfolder.is_dir():
+        for file in list(subfolder.iterdir()):
+            file.rename(folder / file.name)
+        subfolder.rmdir()
+    return str(active[0])
+
+
+def _add_whole_base(model: Any, folder: Path) -> SavedModel:
+    """A base that is no model of transformers has no name by which its weights could be found."""
+    tensors = without_replaced(unwrapped_state_dict(model))
+    adapters = model.peft_config.keys()
+    _add_tensors({name: tensor for name, tensor in tensors.items() if adapters.isdisjoint(name.split("."))}, folder)
+    loading = [
+        "from peft import PeftModel",
+        f"# `base` is a {type(model.get_base_model()).__name__}, made as in the training, but without the adapter.",
+        "model = PeftModel.from_pretrained(base, folder)",
+    ]
+    return SavedModel("an adapter of peft, with the weights of its base", loading, PACKAGES)
+
+
+def _add_tensors(tensors: Mapping[str, torch.Tensor], folder: Path) -> None:
+    # In the file, names have the prefix of a PeftModel even if the model is none.
+    named = {f"base_model.model.{name.removeprefix('base_model.model.')}": tensor for name, tensor in tensors.items()}
+    extended = folder / f"{WEIGHTS}.new"  # the tensors of the old file are views of it
+    write_tensors(load_file(folder / WEIGHTS) | named, extended)
+    extended.replace(folder / WEIGHTS)
+
+
+def _locate_base(base: Any, folder: Path, workdir: str) -> str:
+    """Returns the base's name on the Hub or its absolute path, and writes that into the adapter's config."""
+    location = str(base.name_or_path)
+    if not location:
+        raise LoadsOtherModel("its base was not loaded by from_pretrained")
+    if os.path.isdir(location):
+        # This process works in a temporary copy of the user's folder.
+        is_in_copy = not os.path.isabs(location) or Path(location).is_relative_to(Path.cwd())
+        location = str(Path(workdir, os.path.relpath(location)).resolve()) if is_in_copy else location
+    config = json.loads((folder / CONFIG).read_text("utf-8")) | {"base_model_name_or_path": location}
+    (folder / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True) + "\n", "utf-8")
+    return location
+
+
+def _choose_call(model: Any, base: Any, adapter: str, location: str) -> LoadingCall:
+    """An adapter's folder has no place for the settings that the code has given its base, such as the labels of a new
+    head. So they become arguments."""
+    settings = model.peft_config[adapter]
+    try:
+        stored = type(base.config).from_pretrained(location, revision=settings.revision)
+    except (OSError, ValueError):
+        raise LoadsOtherModel(f"its base {location} cannot be found without the job's code") from None
+    options = _find_changed_settings(base.config.to_dict(), stored.to_dict())
+    if "id2label" in options:
+        options["label2id"] = base.config.label2id
+    options["dtype"] = name_widest_dtype(weight for weight in base.parameters() if not weight.requires_grad)
+    if type(base).__module__.startswith("transformers_modules."):  # the job's code has trusted it already
+        options["trust_remote_code"] = True
+    if adapter != "default":
+        options["adapter_name"] = adapter
+    return LoadingCall(type(model) if model is base else LOADERS.get(settings.task_type, peft.AutoPeftModel), options)
+
+
+def _find_changed_settings(current: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, Any]:
+    changed = {}
+    for key, value in current.items():
+        if key.startswith("_") or key in NO_OPTIONS or value == stored.get(key, value):
+            continue
+        is_inner_config = isinstance(value, dict) and "model_type" in value
+        if not is_inner_config:
+            changed[key] = value
+        elif inner := _find_changed_settings(value, stored[key] or {}):
+            changed[key] = inner
+    return changed
+
+
+# ---- merging
+
+
+def merge_adapters(module: torch.nn.Module) -> torch.nn.Module:
+    """Returns the module with the active adapters folded into its weights. Raises ExportError."""
+    _untie_adapted_weights(module)
+    return _merge(module)
+
+
+def _merge(module: Any) -> torch.nn.Module:
+    merged: torch.nn.Module = module
+    if isinstance(module, peft.PeftModel) and module.active_peft_config.is_prompt_learning:
+        raise ExportError("--merge: a learned prompt is no change of the weights; leave the option out")
+    if isinstance(module, peft.PeftModel | peft.PeftMixedModel):
+        merged = module.merge_and_unload()
+    # peft has no such call for layers that `add_adapter` has put into a model, so they are merged one by one.
+    elif hasattr(module, "unload_and_optionally_merge_module"):
+        merged = module.unload_and_optionally_merge_module(merge=True, safe_merge=False, adapter_names=None)
+    elif isinstance(module, BaseTunerLayer):
+        module.merge()
+        merged = module.get_base_layer()
+    else:
+        for name, child in list(module.named_children()):
+            module.add_module(name, _merge(child))
+        if has_adapter_format(module):
+            module.delete_adapter(list(module.peft_config))
+    return merged
+
+
+def _untie_adapted_weights(module: torch.nn.Module) -> None:
+    """An adapter changes one layer, but merging it would also change each layer that is tied to that one."""
+    uses = Counter(weight for layer in module.modules() for weight in layer.parameters(recurse=False))
+    for layer in module.modules():
+        if isinstance(layer, BaseTunerLayer):
+            adapted = layer.get_base_layer()
+            for name, weight in list(adapted.named_parameters(recurse=False)):
+                if uses[weight] > 1:
+                    setattr(adapted, name, torch.nn.Parameter(weight.detach().clone(), requires_grad=False))

@@ -1,0 +1,79 @@
+"""Loads a folder of Hugging Face as its user will, and compares the result with the trained model.
+
+`from_pretrained` gives random values to a tensor that the folder lacks, and only logs that. So saving proves nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from umbel.errors import UmbelError, described
+from umbel.frameworks.torch.loading import without_replaced
+from umbel.frameworks.torch.tensors import unwrapped_state_dict
+
+LONGEST_CAUSE = 300  # characters; torch lists every tensor that does not fit
+
+
+class LoadsOtherModel(UmbelError):
+    """The error that a folder does not load as the trained model. The text says how they differ."""
+
+
+@dataclass(frozen=True)
+class LoadingCall:
+    """A call of ``from_pretrained``. The card shows the same call that was checked."""
+
+    loader: Any
+    options: dict[str, Any]
+
+    def load(self, folder: Path) -> Any:
+        """Raises LoadsOtherModel."""
+        # A trainer has just set the script's seed again, with which a missing tensor would get its old values.
+        torch.seed()
+        try:
+            return self.loader.from_pretrained(str(folder), **self.options)
+        except Exception as error:  # each library has its own exceptions
+            raise LoadsOtherModel(f"loading it raises {described(error)[:LONGEST_CAUSE]}") from None
+
+    def format_lines(self, variable: str) -> list[str]:
+        name = self.loader.__name__
+        package = self.loader.__module__.partition(".")[0]
+        is_library = package in ("transformers", "peft")
+        arguments = "".join(f", {key}={value!r}" for key, value in self.options.items())
+        return [
+            f"from {package} import {name}" if is_library else f"# Import {name} as the job's code does.",
+            f"{variable} = {name}.from_pretrained(folder{arguments})",
+        ]
+
+
+def find_differing(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -> dict[str, torch.Tensor]:
+    """Returns the trained tensors that have other values after loading. Raises LoadsOtherModel if more than values
+    differ. ``ignored``: names of submodules that need not be equal."""
+    layers = dict(reloaded.named_modules())
+    for name, layer in trained.named_modules():
+        is_compiled = hasattr(layer, "_orig_mod")
+        if name in layers and not is_compiled and type(layers[name]).__name__ != type(layer).__name__:
+            raise LoadsOtherModel(f"{name!r} is a {type(layer).__name__}, but loads as a {type(layers[name]).__name__}")
+    expected = without_replaced(unwrapped_state_dict(trained))
+    actual = without_replaced(unwrapped_state_dict(reloaded))
+    differing = {}
+    for name in sorted(expected.keys() | actual.keys()):
+        if any(part in ignored for part in name.split(".")):
+            continue
+        if name not in expected or name not in actual or expected[name].shape != actual[name].shape:
+            raise LoadsOtherModel(f"{name!r} is missing in one of them, or has another shape")
+        dtype = torch.promote_types(expected[name].dtype, actual[name].dtype)
+        if not torch.equal(expected[name].to("cpu", dtype), actual[name].to("cpu", dtype)):
+            differing[name] = expected[name]
+    return differing
+
+
+def check_equal(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -> None:
+    """Raises LoadsOtherModel."""
+    differing = find_differing(trained, reloaded, ignored)
+    if differing:
+        raise LoadsOtherModel(f"{min(differing)!r} gets other values")

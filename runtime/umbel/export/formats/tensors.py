@@ -1,0 +1,77 @@
+"""Saves a model whose framework has no safe format of its own, as arrays by name."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from umbel.client import initial
+from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_merge
+from umbel.export.messages import ExportRequest, SavedModel
+from umbel.script.weights import Weights
+from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsuitable, Unsupported
+from umbel.sdk.arrays import as_array
+from umbel.sdk.model_file import ModelFile, Unloaded
+from umbel.tensors.file_format import contents
+from umbel.tensors.layout import FILE_METADATA, Array
+
+FILE = "model.safetensors"
+
+
+def call_initial(request: ExportRequest, app: Client) -> Mapping[str, Any] | None:
+    """Returns None for a client without `initial`, whose job has started from a file."""
+    try:
+        return initial.call_initial(app, request.seed, request.config, request.local_parameters, views=True)
+    except Unsupported as error:
+        if isinstance(error, Unsuitable):
+            raise
+        return None
+
+
+def export_tree(request: ExportRequest, weights: Weights) -> SavedModel:
+    return export_initial(request, dict(weights.get(weights.description.shapes)))
+
+
+def export_initial(request: ExportRequest, untrained: Mapping[str, Any] | None) -> SavedModel:
+    """Saves the file's tensors, with the frozen and the tied ones of the ``untrained`` model."""
+    file = ModelFile(request.model, mapped=True)
+    untrained = untrained or file.arrays
+    arrays = {
+        name: np.asarray(as_array(value.array if isinstance(value, Buffer | Frozen) else value))
+        for name, value in untrained.items()
+    }
+    file.check({name: array.shape for name, array in arrays.items()}, OTHER_CODE)
+    trained = dict(file.arrays)
+    for names in untrained.tied if isinstance(untrained, Tensors) else ():
+        for stored_name in file.arrays.keys() & names:
+            trained |= dict.fromkeys(names, file.arrays[stored_name])
+    unloaded = [
+        Unloaded(name, partial(np.asarray, array), not isinstance(untrained[name], Frozen))
+        for name, array in arrays.items()
+        if name not in trained
+    ]
+    return _save(request, arrays | trained, check_unloaded(request, unloaded, arrays))
+
+
+def export_estimator(request: ExportRequest, estimator: Any) -> SavedModel:
+    """Saves the attributes with which it predicts. Those of a scaler may differ from the file's."""
+    from umbel.frameworks.sklearn import adapter, fitted_state  # imports scikit-learn
+
+    with warnings.catch_warnings(record=True) as caught:
+        adapter.load_file(estimator, ModelFile(request.model, mapped=True), OTHER_CODE)
+    return _save(request, fitted_state.get_arrays(estimator), [str(warning.message) for warning in caught])
+
+
+def _save(request: ExportRequest, arrays: Mapping[str, Array], doubts: list[str]) -> SavedModel:
+    refuse_merge(request)
+    with Path(request.folder, FILE).open("wb") as file:
+        file.writelines(contents(arrays, FILE_METADATA))
+    loading = ["from safetensors.numpy import load_file", f'parameters = load_file(f"{{folder}}/{FILE}")']
+    if any(array.dtype.name == "bfloat16" for array in arrays.values()):
+        loading.insert(0, "import ml_dtypes  # teaches NumPy the type bfloat16")
+    return SavedModel("the model's tensors by name", loading, ["numpy", "safetensors"], doubts)

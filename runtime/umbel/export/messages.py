@@ -1,0 +1,56 @@
+"""What an export asks of its child process, and the answer. Both travel as JSON."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from umbel.errors import CliError
+
+
+class ExportError(CliError):
+    """The error that a model cannot be exported. The text has the remedy."""
+
+
+@dataclass(frozen=True)
+class ExportRequest:
+    """How to build the model, and where to write it. All paths are absolute.
+
+    Attributes:
+        reference: The client as ``module:object``, or the script with its arguments.
+        code: The folder with the job's code.
+        workdir: The folder in which that code finds its relative paths.
+        config: The settings that the code gets, with the result of the job's preparation.
+        model: The model's file.
+        frozen: The digests of the frozen weights; None if nothing says which weights were frozen.
+        folder: The empty folder that gets the files.
+        answer: The file that gets the `SavedModel`, or the text of an `ExportError`.
+    """
+
+    reference: str
+    code: str
+    workdir: str
+    seed: int
+    config: dict[str, Any]
+    local_parameters: list[str]
+    model: str
+    frozen: dict[str, str] | None
+    merge: bool
+    folder: str
+    answer: str
+
+
+@dataclass
+class SavedModel:
+    """What a format has written.
+
+    Attributes:
+        content: Completes the sentence "This folder holds …".
+        loading: Lines of Python that load it, given its path as ``folder``.
+        packages: The distributions that these lines need.
+    """
+
+    content: str
+    loading: list[str]
+    packages: list[str]
+    warnings: list[str] = field(default_factory=list)

@@ -1,0 +1,182 @@
+"""Finds the model to export, its record, and the settings with which its job has built it."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from umbel.common.job_code import digest_of, job_folder
+from umbel.common.job_folder import manifest_path
+from umbel.export.messages import ExportError
+from umbel.job import FederatedJob, load
+from umbel.manifest.merging import DATA_KEY, ROLE_KEY
+from umbel.manifest.preparation import with_result
+from umbel.manifest.read import mapping
+from umbel.provenance.origin import HUB
+from umbel.provenance.record_file import Record, locate_record, read_record
+from umbel.provenance.redaction import redact_manifest, redact_values
+from umbel.runner.directory import FACTS, RunDirectory
+from umbel.sdk.data_names import DataNames, listed, names_in, names_of_file
+from umbel.sdk.model_file import ModelFile, ModelFileError
+from umbel.tensors.layout import matches
+
+
+@dataclass(frozen=True)
+class Source:
+    """A trained model and its job.
+
+    Attributes:
+        record: None for a model that came without one, as those of Umbel 0.5 and earlier do.
+        code: The folder with the job's code.
+        silo: The silo whose own `config` the code gets; "" for the job's.
+        frozen: As in `ExportRequest`.
+    """
+
+    job: FederatedJob
+    model: Path
+    record: Record | None
+    code: Path
+    seed: int
+    silo: str
+    names: DataNames
+    frozen: dict[str, str] | None
+
+    @property
+    def workdir(self) -> Path:
+        """Relative paths start at the job's folder in an image, and at the user's own folder in a local run."""
+        return self.code if self.record and self.record.get("madeBy") == HUB else Path.cwd()
+
+    def list_warnings(self) -> list[str]:
+        record = self.record or {}
+        warnings = []
+        if record.get("outcome") in ("Failed", "Stopped"):
+            warnings.append(f"the job is {record['outcome']}, and this is its model after round {record['round']}")
+        # A file that is gone cannot have built the model.
+        changed = [name for name, old in record.get("code", {}).items() if digest_of(self.code / name) not in (old, "")]
+        if changed:
+            warnings.append(
+                f"the code has changed since the training ({listed(changed)}); the tensors still fit, but with another "
+                "setting, such as lora_alpha or an activation, this is another model: if in doubt, restore that code"
+            )
+        return warnings
+
+
+def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
+    """``path``: a run's directory, a manifest, or a folder with a job.yaml. Raises UmbelError."""
+    manifest = manifest_path(path)
+    job = load(manifest)
+    if job.spec.app.program or job.spec.analysis:
+        raise ExportError(f"{path}: is an analysis or a program, whose results need no export; name a training")
+    is_run = manifest.name == "job.yaml" and manifest.with_name(FACTS).exists()
+    run = RunDirectory.open(manifest.parent) if is_run else None
+    if model and best:
+        raise ExportError("--best: --model already names the file; leave one of them out")
+    model = (model or _choose_model(path, run, best=best)).absolute()
+    file = ModelFile(model, mapped=True)
+    _check_private(file, job)
+    record = read_record(locate_record(model)) if locate_record(model).exists() else None
+    names, frozen = _read_metadata(file, run)
+    _check_names(names, job, model)
+    seed, silo = _read_settings(record, job, model) if record else _find_settings(run, job, model)
+    code = _find_code(job, manifest, run)
+    prepared_job = with_result(job, names.prepared_json) if names.prepared_json else job
+    return Source(prepared_job, model, record, code, seed, silo, names, frozen)
+
+
+def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
+    if run is None:
+        raise ExportError(
+            f"{path}: is a job, and not the directory of a run; name a run, or give --model the file that "
+            f"`umbel model get{' --best' if best else ''}` has written"
+        )
+    if not run.model.exists():
+        raise ExportError(f"{path}: has no model; export a run that has ended after at least one round")
+    if best and not run.best.exists():
+        raise ExportError(f"--best: {path} has no best model, which needs spec.model.keep; leave the option out")
+    return run.best if best else run.model
+
+
+def _find_code(job: FederatedJob, manifest: Path, run: RunDirectory | None) -> Path:
+    if run is None:
+        return manifest.resolve().parent
+    # The run may have been copied from another machine, or be that of `umbel.attach`, which knows no code. A client
+    # that is in neither folder may still be an installed package.
+    return job_folder(job.spec.app.reference, [run.facts.source, "."]) or Path.cwd()
+
+
+def _check_private(file: ModelFile, job: FederatedJob) -> None:
+    for pattern in job.spec.model.local_parameters:
+        if not any(matches(name, [pattern]) for name in file.arrays):
+            raise ExportError(
+                f"{file.path}: lacks the private parameters {pattern!r}, which stay in each silo; give --model a "
+                "silo's own file, such as silos/NAME/state/model.safetensors of a local run"
+            )
+
+
+def _read_metadata(file: ModelFile, run: RunDirectory | None) -> tuple[DataNames, dict[str, str] | None]:
+    """Returns the names and the frozen weights' digests. A silo's file may lack them, but other files of its job not."""
+    files = [file]
+    job_uid = file.metadata.get("job_uid")
+    if job_uid:
+        with contextlib.suppress(ModelFileError):
+            last_model = ModelFile(Path(file.path).with_name("model.safetensors"), mapped=True)
+            if last_model.metadata.get("job_uid") == job_uid:
+                files.append(last_model)
+    if run and run.facts.uid == job_uid and run.model.exists():
+        files.append(ModelFile(run.model, mapped=True))
+    metadata = {key: value for one in reversed(files) for key, value in one.metadata.items()}
+    # A server always writes "buffers", and leaves "frozen" out if no weight is frozen.
+    frozen = next((one.frozen for one in files if one.metadata.keys() & {"frozen", "buffers"}), None)
+    return names_of_file(metadata), frozen
+
+
+def _check_names(stored: DataNames, job: FederatedJob, model: Path) -> None:
+    declared = names_in(job.spec.settings().common)
+    # Without a declaration, the stored features are the columns on which the silos have agreed.
+    for kind in ("features", "classes") if declared.features else ("classes",):
+        names = getattr(stored, kind)
+        if names and names != getattr(declared, kind):
+            raise ExportError(f"spec.data.{kind}: {model} was trained with {listed(names)}; declare these, in order")
+    if job.spec.prepare and not stored.prepared_json:
+        raise ExportError(f"{model}: has no result of spec.prepare; name the manifest with which it was trained")
+
+
+def _find_settings(run: RunDirectory | None, job: FederatedJob, model: Path) -> tuple[int, str]:
+    """Returns the seed and the silo for a model without a record."""
+    if run is None:
+        return job.spec.seed, ""
+    simulated_seed = mapping(run.simulation).get("seed") if run.simulation.exists() else None
+    owners = (silo.name for silo in job.spec.silos if run.silo_state(silo.name) == model.resolve().parent)
+    return job.spec.seed if simulated_seed is None else simulated_seed, next(owners, "")
+
+
+def _read_settings(record: Record, job: FederatedJob, model: Path) -> tuple[int, str]:
+    """Returns the seed and the silo. Raises ExportError if the manifest gives the code other settings than it had in
+    the training: one like an adapter's alpha changes the model, and shows in no tensor."""
+    try:
+        spec = record["manifest"]["spec"]
+        seed = int(spec["seed"])
+        trained = _name_settings(spec["app"], spec["app"]["config"])
+    except (KeyError, TypeError, ValueError, AttributeError):
+        raise ExportError(f"{locate_record(model)}: is damaged; restore it, or move it away") from None
+    app = redact_manifest(job)["spec"]["app"]
+    settings = job.spec.settings()
+    # A silo's record has that silo's own config, but not its name.
+    candidates = {silo: _name_settings(app, redact_values(settings.of(silo))) for silo in ("", *settings.own)}
+    for silo, candidate in candidates.items():
+        if candidate == trained:
+            return seed, silo
+    current = candidates[""]
+    field = min(name for name in {*trained, *current} if trained.get(name, ...) != current.get(name, ...))
+    raise ExportError(
+        f"spec.app.{field}: is {current.get(field)!r}, but was {trained.get(field)!r} when {model} was trained; "
+        "name the manifest of that job, or set it back"
+    )
+
+
+def _name_settings(app: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:
+    """Returns what the user's code is told, by its field below spec.app."""
+    values = {f"config.{key}": value for key, value in config.items() if key not in (DATA_KEY, ROLE_KEY)}
+    return values | {field: app[field] for field in ("script", "client", "args") if app.get(field)}
