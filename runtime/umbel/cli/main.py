@@ -40,13 +40,14 @@ BUILT_IN = {
     "client": ("umbel.cli.client:client_command", "Take part in a job as one silo."),
     "conformance": ("umbel.cli.conformance:conformance_command", "Check whether a client follows the protocol."),
     "report": ("umbel.cli.report:report_command", "Write the report of a run again."),
+    "export": ("umbel.cli.export:export_command", "Write a model as a folder that loads without Umbel."),
     "verify": ("umbel.cli.verify:verify_command", "Check a model's file against its record."),
     "table": ("umbel.cli.table:table_command", "Show how a silo's table is read."),
 }
 
 # The sections of `umbel --help`. A command that is in none of them is listed under OTHERS.
 ROLES = {
-    "Develop a job on this machine": ("new", "run", "join", "simulate", "compare", "report", "verify"),
+    "Develop a job on this machine": ("new", "run", "join", "simulate", "compare", "report", "export", "verify"),
     "Run a job on a hub": ("initial", "build", "status", "logs", "model"),
     "Run the hub": ("hub", "silo", "pool"),
     "Run a silo": ("agent", "table"),

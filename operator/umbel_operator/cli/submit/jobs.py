@@ -178,6 +178,7 @@ class JobOnHub(SubmittedJob):
         path = Path(out) if out else fresh_path(self.name)
         directory = RunDirectory.create(path, path / "job.yaml", {}, text=text.encode())
         directory.facts.uid = self._run_uid  # at once, so that an interrupted download can be repeated
+        directory.facts.source = str(self.code or directory.path)
         directory.save()
         return directory
 
