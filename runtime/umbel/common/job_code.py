@@ -11,6 +11,7 @@ from umbel.common.script_command import ScriptCommand
 
 COMPARE_VARIABLE = "UMBEL_COMPARE_CODE"  # set by an agent that runs a job without its image
 COMPARES_CODE = "compares_code"  # the feature with which such a client asks for the server's digests
+MOST_MAIN_FILES = 50
 NOT_CODE = {"run.json", "pyvenv.cfg", "conda-meta"}  # a folder with one of these is a run, or an environment
 
 
@@ -39,6 +40,21 @@ def code_digests(folder: Path) -> dict[str, str]:
                 path = Path(parent, name)
                 digests[str(path.relative_to(folder))] = digest_of(path)
     return digests
+
+
+def main_digests(reference: str, paths: Iterable[str]) -> dict[str, str]:
+    """Like `code_digests`, but only for the job's script or module and the first files beside it. A notebook's job may
+    have a whole home directory as its folder."""
+    folder = job_folder(reference, paths)
+    if folder is None:
+        return {}
+    command = ScriptCommand.of(reference)
+    module = reference.partition(":")[0].replace(".", "/")
+    main = folder / (command.script if command else f"{module}.py")
+    if not main.is_file():
+        main = folder / module / "__init__.py"
+    files = [main, *sorted(main.parent.glob("[!.]*.py"))[:MOST_MAIN_FILES]]
+    return {str(file.relative_to(folder)): digest_of(file) for file in files}
 
 
 def digest_of(path: Path) -> str:

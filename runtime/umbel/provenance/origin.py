@@ -40,6 +40,7 @@ class Origin:
     manifest: dict[str, Any]
     personal_models: bool = False  # the algorithm gives each silo a model of its own
     simulation: dict[str, str] = field(default_factory=dict)
+    code: dict[str, str] = field(default_factory=dict)  # from `job_code.main_digests`
     outcome: str = ""
     script_resumed: bool = False
     silos: list[dict[str, str]] = field(default_factory=list)

@@ -21,6 +21,7 @@ _SILO_MAY_KNOW = (
     "madeBy",
     "releases",
     "image",
+    "code",
     "outcome",
     "round",
     "privacy",
@@ -65,6 +66,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         "madeBy": origin.made_by,
         "releases": origin.releases,
         "image": _describe_image(origin),
+        "code": origin.code,
         "outcome": origin.outcome or None,
         "round": round,
         "rounds": {

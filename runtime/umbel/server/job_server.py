@@ -16,6 +16,7 @@ from typing import Any
 
 from umbel.algorithms import with_forces
 from umbel.common import cores
+from umbel.common.job_code import main_digests
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import INITIAL_FILE
@@ -150,6 +151,7 @@ class JobServer:
         has_rounds = self._start.info is not None and self._start.round > 0
         started = origin.start_origin(options.state, self._job, options.uid, made_by, has_rounds=has_rounds)
         started = replace(started, personal_models=getattr(model.strategy, "is_personal", False))
+        started = replace(started, code=main_digests(self._job.spec.app.reference, options.paths))
         rows_at = self._publication.silos.rows
         return ModelRecords(options.state, started, self._settings.of, rows_at, self._log)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from umbel.algorithms import create
+from umbel.common.job_code import main_digests
 from umbel.provenance.origin import SIMULATION, Origin, start_origin, write_origin
 from umbel.runner.directory import RunDirectory
 from umbel.runner.reporting import simulated
@@ -18,5 +19,6 @@ def start_simulation_origin(run: RunDirectory, clients: Clients, *, has_rounds: 
     algorithm = create(clients.job.algorithm, clients.job.parameters) if clients.job.algorithm else None
     origin = start_origin(run.server_state, plan.job, run.facts.uid, SIMULATION, has_rounds=has_rounds)
     origin = replace(origin, simulation=settings, personal_models=getattr(algorithm, "is_personal", False))
+    origin = replace(origin, code=main_digests(plan.job.spec.app.reference, [run.facts.source]))
     write_origin(run.server_state, origin)
     return origin
