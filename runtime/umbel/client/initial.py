@@ -92,15 +92,8 @@ def make(
     anything.
     Raises InitialError, and whatever `initial` raises.
     """
-    seed_globals(seed, 0, "")
     patterns = list(local)
-    returned = app.initial(
-        Context(
-            config=config, seed=seed, _only_initial=views, _without_values=not values, _local_parameters=tuple(patterns)
-        )
-    )
-    if not isinstance(returned, Mapping) or not returned:
-        raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
+    returned = call_initial(app, seed, config, patterns, views=views, values=values)
     _check_patterns([name for name in returned if isinstance(name, str)], patterns)
     aliases = _aliases(returned, patterns)
     private = frozenset(name for name in returned if matches(str(aliases.get(name, name)), patterns))
@@ -116,6 +109,21 @@ def make(
     frozen = {name: digest(array) for name, array in still.items()}
     specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | still).items() if name not in private}
     return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs, tied)
+
+
+def call_initial(
+    app: Client, seed: int, config: Mapping[str, Any], patterns: Sequence[str], *, views: bool, values: bool = True
+) -> Mapping[str, Any]:
+    """Returns the tensors as the client has made them. See `make`."""
+    seed_globals(seed, 0, "")
+    returned = app.initial(
+        Context(
+            config=config, seed=seed, _only_initial=views, _without_values=not values, _local_parameters=tuple(patterns)
+        )
+    )
+    if not isinstance(returned, Mapping) or not returned:
+        raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
+    return returned
 
 
 def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | None, bool]:

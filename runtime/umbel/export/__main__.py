@@ -20,7 +20,7 @@ from umbel.common.script_command import ScriptCommand
 from umbel.errors import UmbelError, described, place_of
 from umbel.export import formats
 from umbel.export.messages import ExportRequest
-from umbel.sdk.api import ScriptFailed, Unsupported
+from umbel.sdk.api import ScriptFailed
 from umbel.sdk.context import Context
 
 NEEDS = "an export needs the job's code, packages and files, and has looked in {}"
@@ -32,10 +32,9 @@ def main(request: ExportRequest) -> int:
     except LoadError as error:
         print_cause(error)
         fault = f"{error}; {NEEDS.format(request.code)}"
-    except ScriptFailed as error:
-        fault = f"{error}; {NEEDS.format(request.workdir)}"
-    except (UmbelError, Unsupported) as error:
-        fault = str(error)
+    except UmbelError as error:
+        has_raised = isinstance(error.__context__, ScriptFailed)
+        fault = f"{error}; {NEEDS.format(request.workdir)}" if has_raised else str(error)
     except (Exception, SystemExit) as error:
         traceback.print_exc()
         fault = f"building the model raised {described(error)} ({place_of(error)}); {NEEDS.format(request.workdir)}"

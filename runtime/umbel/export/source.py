@@ -116,7 +116,7 @@ def _check_private(file: ModelFile, job: FederatedJob) -> None:
 
 
 def _read_metadata(file: ModelFile, run: RunDirectory | None) -> tuple[DataNames, dict[str, str] | None]:
-    """Returns the names and the frozen weights' digests. A silo's file may lack them, but other files of its job not."""
+    """Returns the names and the frozen weights' digests. If a silo's file lacks them, another of its job helps."""
     files = [file]
     job_uid = file.metadata.get("job_uid")
     if job_uid:

@@ -5,15 +5,20 @@ from __future__ import annotations
 import json
 import os
 import warnings
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import NamedTuple
 
+import numpy as np
 from safetensors import SafetensorError, safe_open
 
 from umbel.errors import UmbelError
 from umbel.sdk.data_names import DataNames, names_of_file
+from umbel.tensors.file_format import arrays_in
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import Array
+
+PRECISIONS = ("float32", "bfloat16", "float16")  # in which the same base model is commonly loaded
 
 
 class ModelFileError(UmbelError, ValueError):
@@ -45,8 +50,28 @@ def _unreadable(path: str | os.PathLike[str], error: Exception) -> ModelFileErro
     return ModelFileError(f"{path}: cannot be read ({error}); name the model.safetensors of a job")
 
 
+class Unloaded(NamedTuple):
+    """A tensor of the user's model that is not in the file. ``read`` returns its values, which may be on a GPU."""
+
+    name: str
+    read: Callable[[], Array]
+    is_trained: bool
+
+
+def has_digest(array: Array, expected: str) -> bool:
+    """Whether these are the values of a frozen weight, also if the training has held them in another precision."""
+    if digest(array) == expected:
+        return True
+    with np.errstate(over="ignore"):
+        others = (array.astype(dtype) for dtype in PRECISIONS if dtype != array.dtype.name)
+        return array.dtype.name in PRECISIONS and any(digest(other) == expected for other in others)
+
+
 class ModelFile:
-    """A job's ``model.safetensors``, read into memory. The constructor raises ModelFileError.
+    """A job's ``model.safetensors``. The constructor raises ModelFileError.
+
+    Args:
+        mapped: Whether the arrays are views of the file, and not read into memory.
 
     Attributes:
         arrays: The file's tensors by name.
@@ -54,19 +79,21 @@ class ModelFile:
         names: The model's features and classes, as far as the file has them.
     """
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
-        self._path = path
+    def __init__(self, path: str | os.PathLike[str], *, mapped: bool = False) -> None:
+        self.path = path
         try:
             with safe_open(os.fspath(path), framework="numpy") as file:
                 names = file.keys()
-                metadata = file.metadata() or {}
-                self.arrays: dict[str, Array] = {name: file.get_tensor(name) for name in names}
-        except (OSError, SafetensorError) as error:
+                self.metadata: dict[str, str] = file.metadata() or {}
+                self.arrays: dict[str, Array] = (
+                    arrays_in(Path(path), "c") if mapped else {name: file.get_tensor(name) for name in names}
+                )
+            self.frozen: dict[str, str] = dict(json.loads(self.metadata.get("frozen", "{}")))
+        except (OSError, SafetensorError, KeyError, TypeError, ValueError) as error:
             raise _unreadable(path, error) from error
         if not self.arrays:
             raise ModelFileError(f"{path}: has no tensors; name the model.safetensors of a job")
-        self.frozen: dict[str, str] = json.loads(metadata.get("frozen", "{}"))
-        self.names = names_of_file(metadata)
+        self.names = names_of_file(self.metadata)
 
     def check(self, shapes: Mapping[str, tuple[int, ...]], remedy: str) -> None:
         """Raises ModelFileError unless a model with these ``shapes`` has a place for each tensor of the file."""
@@ -75,24 +102,24 @@ class ModelFile:
             count = f"{len(unknown)} of its {len(self.arrays)}"
             own = next(iter(shapes), "")
             raise ModelFileError(
-                f"{self._path}: the model lacks {count} tensors, such as {unknown[0]!r} (it has {own!r}); {remedy}"
+                f"{self.path}: the model lacks {count} tensors, such as {unknown[0]!r} (it has {own!r}); {remedy}"
             )
         for name, array in self.arrays.items():
             if array.shape != shapes[name]:
                 raise ModelFileError(
-                    f"{self._path}: {name!r} has shape {array.shape}, but {shapes[name]} in the model; {remedy}"
+                    f"{self.path}: {name!r} has shape {array.shape}, but {shapes[name]} in the model; {remedy}"
                 )
 
-    def warn_of(self, left: Iterable[tuple[str, Any, bool]]) -> None:
-        """Warns of the first tensor that may not have its values of the training. ``left``: the name and the values of
-        each tensor that is not in the file, and whether it is trained."""
-        for name, array, trained in left:
-            if name in self.frozen and digest(array) != self.frozen[name]:
-                remedy = "load the same base model, and seed the factory if that lacks this tensor"
-                doubt = f"the frozen {name!r} has other values or another type than in the training; {remedy}"
-            elif name not in self.frozen and trained:
+    def warn_of(self, unloaded: Iterable[Unloaded]) -> None:
+        """Warns of the first tensor that does not have its values of the training."""
+        for name, read, is_trained in unloaded:
+            if name in self.frozen and not has_digest(read(), self.frozen[name]):
+                rounded = f", if only by rounding to {read().dtype.name}" if read().itemsize == 2 else ""
+                remedy = "load the same base model in the training's type, or let `umbel export` build it"
+                doubt = f"the frozen {name!r} has other values than in the training{rounded}; {remedy}"
+            elif name not in self.frozen and is_trained:
                 doubt = f"has no {name!r}, which keeps its value; a private tensor is only in the silo's own file"
             else:
                 continue
-            warnings.warn(f"{self._path}: {doubt}", stacklevel=3)
+            warnings.warn(f"{self.path}: {doubt}", stacklevel=3)
             return

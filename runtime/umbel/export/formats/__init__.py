@@ -18,7 +18,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from umbel.client import initial
 from umbel.errors import UmbelError, described
 from umbel.export.formats import tensors
 from umbel.export.messages import ExportRequest, SavedModel

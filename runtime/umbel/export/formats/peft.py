@@ -65,7 +65,7 @@ def save_adapter(request: ExportRequest, model: Any, processor: Any) -> SavedMod
             check_equal(model, call.load(folder), ignored)
     except LoadsOtherModel as difference:
         raise ExportError(
-            f"the adapter's folder would not load as the trained model: {difference}; export the whole model with --merge"
+            f"the adapter's folder would not load as the trained model: {difference}; export all of it with --merge"
         ) from None
     unused = sorted(model.peft_config.keys() - {adapter})
     warnings = [f"the adapter {name!r} is not active, and is left out" for name in unused]

@@ -8,6 +8,13 @@ from typing import Any
 from umbel.sdk.context import Context
 
 
+def processor_of(trainer: Any) -> Any:
+    """Returns the tokenizer or processor that a `Trainer` of Hugging Face saves with its model, or None."""
+    if trainer.processing_class is not None:
+        return trainer.processing_class
+    return getattr(trainer.data_collator, "tokenizer", None)
+
+
 class ModelBuilder(ABC):
     """A client whose model is a torch module, a Keras model or an estimator."""
 
