@@ -7,6 +7,7 @@ explanation goes to the silo's own log. The server is told that the silo decline
 from __future__ import annotations
 
 import errno
+import json
 import logging
 from bdb import BdbQuit
 from collections.abc import Callable
@@ -276,7 +277,10 @@ class CheckedClient(UserTaskWorker):
         batch = self._participant.personalize(self._batch(task, state))
         progress = Progress()
         parameters, context = self.make_arguments(batch, 0, progress)
-        path = self.files.keep_final(parameters, task, file_metadata(self.job.config)) if self.files else Path()
+        about = file_metadata(self.job.config)
+        if self.job.model.frozen:
+            about["frozen"] = json.dumps(dict(self.job.model.frozen))
+        path = self.files.keep_final(parameters, task, about) if self.files else Path()
         try:
             self._app.finished(parameters, context)
         except ScriptFailed as error:

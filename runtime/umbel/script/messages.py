@@ -7,10 +7,10 @@ run the job's own code, as the same user.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from umbel.sdk.reported_metrics import Remark
 
@@ -42,6 +42,7 @@ class ScriptTask:
     Attributes:
         rounds: spec.rounds.total, or 0 if it is unknown.
         names: The tensors that an ``initial`` task asks for, if not all.
+        use_model: An ``initial`` task may have this called with the script's `Weights`, which are then not sent.
         digest: That of the task's model.
         saved: What the script has saved with the last committed round. Only its first task has it.
         metrics: The names that the job has declared.
@@ -60,6 +61,7 @@ class ScriptTask:
     round: int = 0
     rounds: int = 0
     names: Collection[str] = ()
+    use_model: Callable[[Any], None] | None = None
     digest: bytes = b""
     saved: Checkpoint | None = None
     metrics: Collection[str] = ()

@@ -213,6 +213,9 @@ class ScriptRun(ABC):
         description = weights.description
         digests = {name: frozen.digest(array) for name, array in weights.get(description.frozen)}
         silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
+        if silo.task.use_model:
+            silo.task.use_model(weights)
+            silo.answer(Nothing())
         # The job's initial model comes from a run of the script too, which is asked for its weights here.
         while silo.task.kind == "initial":
             silo.answer(Nothing(), weights.get(silo.task.names or description.shapes))

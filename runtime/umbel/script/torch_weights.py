@@ -30,6 +30,7 @@ class TorchWeights(Weights):
         if isinstance(module, torch.nn.parallel.DistributedDataParallel):
             module = module.module
         self._module = module
+        self.model = module
         tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if tensor.isfinite().all()}
         self._initial_tensors = tensors
         parameters = set(module.parameters())

@@ -30,6 +30,8 @@ class Weights(ABC):
     """The tensors of a script's model. ``description`` has their names and shapes at the start of the loop."""
 
     description: ModelDescription
+    model: Any = None  # for an export: the torch module or the Keras model
+    processor: Any = None  # for an export: the trainer's tokenizer or processor
     narrowed = ""  # see `Trained`
     _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name; empty before the first `set`
 

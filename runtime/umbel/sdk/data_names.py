@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 
 from umbel.common.failure import DATA
 from umbel.errors import UmbelError
@@ -82,11 +82,9 @@ class DataNames:
         values = self.select_features(table) if is_frame(table) else table
         values = values.astype(float) if hasattr(values, "iloc") and is_frame(values) else np.asarray(values, float)
         means = np.array(prepared["means"])
-        deviations = np.array(prepared["deviations"])
         if values.shape[-1:] != means.shape:
             raise DataMismatch(f"scale: the shape {values.shape} does not end with the {len(means)} features")
-        is_constant = deviations <= np.abs(means) * np.finfo(float).eps
-        return (values - means) / np.where(is_constant, 1.0, deviations)
+        return (values - means) / divisors_of(means, prepared["deviations"])
 
     def select_features(self, table: Any) -> Any:
         """Returns the declared columns of a DataFrame in the declared order, and leaves out all others.
@@ -139,6 +137,12 @@ class DataNames:
 
 
 NO_NAMES: Final = DataNames()
+
+
+def divisors_of(means: ArrayLike, deviations: ArrayLike) -> NDArray[np.float64]:
+    """Returns what scaling divides each feature by: its standard deviation, or 1 if it is constant."""
+    is_constant = np.asarray(deviations) <= np.abs(means) * np.finfo(float).eps
+    return np.where(is_constant, 1.0, deviations)
 
 
 def names_in(settings: Mapping[str, Any]) -> DataNames:

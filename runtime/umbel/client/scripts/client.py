@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -114,15 +114,8 @@ class ScriptClient(Client):
 
     def initial(self, ctx: Context) -> Tensors:
         """Runs the script on the sample, up to its loop. A silo's own initial model could reveal its data."""
-        sample = self._folder / self._command.sample
-        if not sample.exists():
-            raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
-        try:
-            with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
-                arrays = Tensors()
-                process.ask(ScriptTask("initial"), {}, arrays.__setitem__, Progress())
-        except Unsupported as error:
-            raise Unsuitable(f"spec.app.script: {error}") from None
+        arrays = Tensors()
+        process = self._ask_on_sample(ScriptTask("initial"), ctx, arrays.__setitem__)
         model = process.started.model
         self._initial = model
         self._has_trainer = process.started.has_trainer
@@ -132,6 +125,22 @@ class ScriptClient(Client):
         arrays.tied = [names for names in model.tied if len(names) > 1]
         arrays.addresses = model.addresses or {}
         return arrays
+
+    def use_model(self, ctx: Context, function: Callable[[Any], None]) -> None:
+        """Runs the script as `initial` does, and calls ``function`` with its `Weights` in the script's process."""
+        self._ask_on_sample(ScriptTask("initial", use_model=function), ctx, lambda name, array: None)
+
+    def _ask_on_sample(self, task: ScriptTask, ctx: Context, take: Callable[[str, Any], None]) -> ScriptProcess:
+        """Returns the process, which is closed."""
+        sample = self._folder / self._command.sample
+        if not sample.exists():
+            raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
+        try:
+            with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
+                process.ask(task, {}, take, Progress())
+        except Unsupported as error:
+            raise Unsuitable(f"spec.app.script: {error}") from None
+        return process
 
     def check_job(self, job: Context) -> None:
         """The manifest's checks have done this."""

@@ -18,7 +18,7 @@ from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
 from umbel.sdk.local_solver import is_normalized
-from umbel.sdk.model_file import ModelFile
+from umbel.sdk.model_file import ModelFile, Unloaded
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals, sequence
 
@@ -116,7 +116,7 @@ def load(initial: Any, path: str | os.PathLike[str]) -> Any:
     tree = _unwrap_buffers(_build_tree(initial, seed=0))
     expected = _extract_parameters(tree)
     file.check({name: array.shape for name, array in expected.items()}, "pass the job's own `initial`")
-    file.warn_of((name, array, True) for name, array in expected.items() if name not in file.arrays)
+    file.warn_of(Unloaded(name, array.copy, True) for name, array in expected.items() if name not in file.arrays)
     leaves = []
     for name, leaf in _leaves_by_name(tree).items():
         leaves.append(jax.numpy.array(file.arrays[name]) if name in file.arrays else leaf)

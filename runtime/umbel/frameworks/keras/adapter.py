@@ -6,6 +6,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
+from functools import partial
 from typing import Any, TypeVar
 
 import keras
@@ -14,6 +15,7 @@ import numpy as np
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.frameworks.common.arguments import build, gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
+from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.common.returned import metrics_by_name, split_model_and_metrics
 from umbel.frameworks.inferred.keras import keras_batches, keras_schedules, keras_steps, keras_trainable
 from umbel.frameworks.inferred.keras.keras_callbacks import KeptCallbacks
@@ -26,7 +28,7 @@ from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Unsupported, Update
 from umbel.sdk.context import Context, changed
 from umbel.sdk.local_solver import SolverCheck, is_normalized
-from umbel.sdk.model_file import ModelFile
+from umbel.sdk.model_file import ModelFile, Unloaded
 from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
 from umbel.sdk.steps import Progress
@@ -127,17 +129,22 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
         6.0
     """
     file = ModelFile(path)
-    weights = weights_by_name(model)
-    frozen = _find_frozen_ids(model)
-    shapes = {name: tuple(variable.shape) for name, variable in weights.items()}
-    file.check(shapes | {layer.buffer: layer.shape for layer in normalizations(model, weights)}, REMEDY)
-    _assign_weights(model, file.arrays)
-    not_loaded = {name: variable for name, variable in weights.items() if name not in file.arrays}
-    file.warn_of((name, value_of(variable), id(variable) not in frozen) for name, variable in not_loaded.items())
+    file.warn_of(load_file(model, file, REMEDY))
     return model
 
 
-class KerasClient(Adapter):
+def load_file(model: Any, file: ModelFile, remedy: str) -> list[Unloaded]:
+    """Returns the weights that the file lacks. Raises ModelFileError before it changes any."""
+    weights = weights_by_name(model)
+    frozen = _find_frozen_ids(model)
+    shapes = {name: tuple(variable.shape) for name, variable in weights.items()}
+    file.check(shapes | {layer.buffer: layer.shape for layer in normalizations(model, weights)}, remedy)
+    _assign_weights(model, file.arrays)
+    not_loaded = {name: variable for name, variable in weights.items() if name not in file.arrays}
+    return [Unloaded(name, partial(value_of, weight), id(weight) not in frozen) for name, weight in not_loaded.items()]
+
+
+class KerasClient(Adapter, ModelBuilder):
     """The client that `umbel.keras.federate` makes."""
 
     how_frozen = "declared by layer.trainable = False in the factory"
@@ -173,6 +180,9 @@ class KerasClient(Adapter):
                 tensors[name] = Buffer(value_of(variable))
         # A Normalization layer gets one more buffer, from whose mean the statistics of the pooled data follow.
         return tensors | {layer.buffer: Buffer(np.zeros(layer.shape)) for layer in pooled}
+
+    def build_model(self, ctx: Context) -> Any:
+        return self._get_model(self._same_context(ctx))
 
     def check_job(self, job: Context) -> None:
         refuse_proximal(job)

@@ -12,6 +12,7 @@ import numpy as np
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.frameworks.common.arguments import gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
+from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.sklearn import columns, fitted_state, missing_classes, scalers
 from umbel.frameworks.sklearn.estimators import Estimators, check_solver, lacks_warm_start, warn_of_schedule_resets
@@ -147,19 +148,24 @@ def load(
         raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")
     file = ModelFile(path)
     estimator = Estimators(model, features, classes, outputs, dtype).allocate(Context(data=file.names))
+    return load_file(estimator, file, "give the model, features and classes that the job gave to `federate`")
+
+
+def load_file(estimator: Any, file: ModelFile, remedy: str) -> Any:
+    """Fills an allocated estimator for predictions, and returns it. Raises ModelFileError."""
     arrays = fitted_state.get_arrays(estimator)
     shapes = {name: array.shape for name, array in (arrays | scalers.create_buffers(estimator)).items()}
-    file.check(shapes, "give the model, features and classes that the job gave to `federate`")
+    file.check(shapes, remedy)
     for name in arrays:  # the files of older jobs lack the iterate and the step count of averaged SGD
         if name not in file.arrays and name.rpartition(".")[2] not in (*fitted_state.SGD_ITERATE, "t_"):
-            raise ModelFileError(f"{path}: has no {name!r}; a private tensor is only in the silo's own file")
+            raise ModelFileError(f"{file.path}: has no {name!r}; a private tensor is only in the silo's own file")
     fitted_state.set_arrays(estimator, file.arrays)
     scalers.prepare_for_prediction(estimator, file.arrays)
     fitted_state.remove_patches(estimator)
     return estimator
 
 
-class SklearnClient(Adapter):
+class SklearnClient(Adapter, ModelBuilder):
     """The client that `umbel.sklearn.federate` makes."""
 
     how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"
@@ -184,6 +190,9 @@ class SklearnClient(Adapter):
         arrays = {name: self._initial_value(name, array) for name, array in fitted_state.get_arrays(model).items()}
         statistics = scalers.create_buffers(model) if self._pool_scalers else {}
         return arrays | {name: Buffer(array) for name, array in statistics.items()}
+
+    def build_model(self, ctx: Context) -> Any:
+        return self._estimators.allocate(self._same_context(ctx))
 
     def check_job(self, job: Context) -> None:
         refuse_proximal(job)

@@ -49,7 +49,7 @@ def prepare_for_prediction(model: Any, parameters: Mapping[str, Any]) -> None:
             warnings.warn(
                 f"{type(step).__name__} had not reached the range of the pooled data when this model was trained; "
                 "let the job run for more rounds",
-                stacklevel=3,
+                stacklevel=4,
             )
 
 

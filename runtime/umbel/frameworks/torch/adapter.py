@@ -27,6 +27,7 @@ from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, unt
 from umbel.frameworks.common.arguments import takes_context
 from umbel.frameworks.common.by_example.counting import evaluate_per_example
 from umbel.frameworks.common.examples import ExamplesOf, Loader
+from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
@@ -66,7 +67,7 @@ SAME_SEED = Remark(
 TRANSFORMERS_TRAINER = "transformers.trainer"
 
 
-class TorchClient(Adapter):
+class TorchClient(Adapter, ModelBuilder):
     """The client that `umbel.torch.federate` makes."""
 
     how_frozen = "declared by requires_grad=False in the factory, and inferred for a buffer with infinities"
@@ -151,6 +152,9 @@ class TorchClient(Adapter):
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         return self._managed_module(self._same_context(ctx)).initial_tensors(views=ctx._only_initial)
+
+    def build_model(self, ctx: Context) -> torch.nn.Module:
+        return self._managed_module(self._same_context(ctx)).module
 
     def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
         return pretrained.convert_checkpoint(self._module_slot[0].module, files)

@@ -11,8 +11,8 @@ import torch
 from umbel.frameworks.common.adapter import Evaluate, Steps, Train
 from umbel.frameworks.common.examples import Count, ExamplesOf
 from umbel.frameworks.torch.adapter import Source, TorchClient
+from umbel.frameworks.torch.loading import load_file
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
-from umbel.frameworks.torch.tensors import as_sent, as_tensor, group_tied_names, unwrapped_state_dict
 from umbel.sdk.api import Client
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.model_file import ModelFileError as ModelFileError
@@ -118,26 +118,5 @@ def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
         6.0
     """
     file = ModelFile(path)
-    # The file of an older job has the names of the wrapped module, so a tensor is accepted under both.
-    unwrapped = unwrapped_state_dict(module)
-    wrapped = {
-        name: value for name, value in module.state_dict(keep_vars=True).items() if isinstance(value, torch.Tensor)
-    }
-    tensors = unwrapped | wrapped
-    targets = {name: _real_view(tensor) for name, tensor in tensors.items()}
-    file.check({name: tuple(t.shape) for name, t in targets.items()}, "make the module with the job's own factory")
-    for name, array in file.arrays.items():
-        targets[name].copy_(as_tensor(array))
-    loaded_ids = {id(tensors[name]) for name in file.arrays}
-    first_names = [names[0] for names in group_tied_names(unwrapped)]
-    not_loaded = {name: unwrapped[name] for name in first_names if id(unwrapped[name]) not in loaded_ids}
-    file.warn_of(
-        (name, as_sent(tensor) if name in file.frozen else None, tensor.requires_grad)
-        for name, tensor in not_loaded.items()
-    )
+    file.warn_of(load_file(module, file, "make the module with the job's own factory"))
     return module
-
-
-def _real_view(tensor: torch.Tensor) -> torch.Tensor:
-    """Returns a view with the shape that the tensor has in a model file, where a complex number is a pair."""
-    return torch.view_as_real(tensor.detach()) if tensor.is_complex() else tensor.detach()

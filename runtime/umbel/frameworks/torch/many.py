@@ -17,6 +17,7 @@ from torch.func import functional_call, grad, vmap
 from torch.nn import functional
 
 from umbel.frameworks.common.arguments import build, takes_context
+from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.torch.vmap_convolutions import ChannelsLastMode, to_channels_last
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.context import Context
@@ -88,7 +89,7 @@ class StackedExamples:
         return cls(inputs, labels, np.array([len(y) for _, y in splits]))
 
 
-class TorchMany(Client):
+class TorchMany(Client, ModelBuilder):
     """The client that `umbel.torch.federate_many` makes."""
 
     def __init__(
@@ -110,6 +111,9 @@ class TorchMany(Client):
             remedy = "use umbel.torch.federate, which trains one client after the other"
             raise Unsupported(f"the module has the buffer {names[0]!r}, which federate_many cannot train; {remedy}")
         return {name: values.detach().numpy().copy() for name, values in module.named_parameters()}
+
+    def build_model(self, ctx: Context) -> torch.nn.Module:
+        return self._build_module(ctx)
 
     def num_examples(self, ctx: Context) -> int:
         _, labels = self._load_splits(ctx.dataset.name)[HELD_OUT if ctx.role == "Evaluate" else TRAINING]

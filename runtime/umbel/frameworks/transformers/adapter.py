@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -14,6 +15,7 @@ from transformers import EarlyStoppingCallback, Trainer
 from umbel.frameworks.common import trainers
 from umbel.frameworks.common.arguments import gets_context
 from umbel.frameworks.common.examples import Count, Examples, Loader
+from umbel.frameworks.common.model_builder import processor_of
 from umbel.frameworks.inferred.transformers import trainer_callbacks, trainer_counters, trainer_subclass
 from umbel.frameworks.torch.adapter import Source, TrainerClient
 from umbel.frameworks.torch.dp_sgd.trainer_rows import evaluate_rows
@@ -147,6 +149,19 @@ class TransformersClient(TrainerClient):
         self._examples = RowExamples(examples)
         self._knows_round = gets_context(trainer)
         self._evaluated_rows: int | None = None  # of the trainer's own held-out data
+
+    def find_processor(self, ctx: Context) -> Any:
+        """Makes the trainer with empty datasets, as a pair or by name. One that needs real ones shows no tokenizer."""
+        ctx = self._same_context(ctx)
+        managed = self._managed_module(ctx)
+        empty_data: list[Any] = [([], []), defaultdict(list)]
+        for data in empty_data:
+            try:
+                with contextlib.suppress(Exception):
+                    return processor_of(self._train(managed.module, data, ctx))
+            finally:
+                managed.restore()
+        return None
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         evaluation = super().evaluate(parameters, ctx)

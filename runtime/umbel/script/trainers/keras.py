@@ -120,6 +120,7 @@ class KerasWeights(Weights):
 
     def __init__(self, callback: Any) -> None:
         self._callback = callback
+        self.model = callback.model
         self._variables = weights_by_name(callback.model)
         if not (callback.model.built and self._variables):
             raise ScriptError("the model has no weights yet; begin it with keras.Input, or call `build` before `fit`")

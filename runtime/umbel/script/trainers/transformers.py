@@ -16,6 +16,7 @@ from typing import Any
 from transformers.trainer_callback import TrainerCallback
 from transformers.trainer_utils import TrainOutput
 
+from umbel.frameworks.common.model_builder import processor_of
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import TrainerRun
@@ -101,6 +102,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             run.begin_again()
             return
         weights = TorchWeights(trainer.model)
+        weights.processor = processor_of(trainer)
         weights.check_optimizers([trainer.optimizer])
         run.start(weights, run.count_examples("examples", trainer.train_dataset), monitored)
 
