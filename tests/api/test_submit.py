@@ -22,6 +22,7 @@ from umbel_cluster.rest import UMBEL
 
 import umbel
 from umbel import submitting
+from umbel.runner.directory import RunDirectory
 from umbel_operator.cli import following
 from umbel_operator.cli.submit import download, jobs
 from umbel_operator.cli.submit.progress import JobProgress
@@ -206,6 +207,7 @@ def test_only_the_same_job_reuses_a_directory(api: Api, tmp_path: Path, copying:
     with pytest.raises(umbel.UmbelError, match="disk full"):
         job.wait(out=tmp_path)
     assert job.wait(out=tmp_path).outcome == "Complete"
+    assert RunDirectory.open(tmp_path).facts.source == str(Path.cwd()), "an export finds the code there"
     assert umbel.attach("twice").wait(out=tmp_path).outcome == "Complete"
     job.delete()
     with pytest.raises(umbel.UmbelError, match="nor one with this job's results"):

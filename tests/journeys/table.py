@@ -124,7 +124,7 @@ POLICY = {
     "namespaces": ["*"],
     "jobs": ["*"],
     "clients": ["line_client:app", "umbel.analytics:app"],
-    "scripts": [f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()],
+    "scripts": [*(f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()), "with_lora.py {data} *"],
     "privacy": {"allowResultsBySilo": True},
 }
 OFFER = {"columns": ["x", "z"], "allowRoundedResults": True}

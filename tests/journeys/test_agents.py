@@ -25,7 +25,7 @@ from umbel_cluster.api import Api, serving
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets
+from . import datasets, handover
 from .hub import Hub
 from .place import CODE, fetch, result_in
 from .server_pods import ServerPod, running_servers
@@ -177,6 +177,19 @@ def hub(federation: HubWithAgents) -> Iterator[HubWithAgents]:
     federation.silos = SILOS
     yield federation
     federation.delete_jobs()
+
+
+@pytest.mark.frameworks
+@pytest.mark.timeout(3000)
+def test_a_fine_tuning_hands_over_its_model_and_its_predictions(hub: HubWithAgents, tmp_path: Path) -> None:
+    manifest = handover.make_manifest(str(handover.download_base(tmp_path / "base")))
+    job = shutil.copytree(CODE, tmp_path / "job")
+    (job / "job.yaml").write_text(json.dumps(manifest))
+    handover.train_with_restart(hub, manifest, hub.kill_client)
+    # `umbel model get` would need a pod, so this is a silo's copy.
+    record = hub.until(lambda: next((hub.folder / "east").rglob("handover*/**/model.record.json"), None), "the record")
+    umbel("export", job, "--model", record.with_name("model.safetensors"), "-o", tmp_path / "served")
+    handover.check_handover(tmp_path / "served", record, functools.partial(hub.ask_agent, handover.RESTARTED))
 
 
 @through("processes")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -16,9 +17,9 @@ from commands import umbel
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets
+from . import datasets, handover
 from .hub import person
-from .place import Ending, result_in
+from .place import CODE, Ending, result_in
 from .pods import HubWithPods, installed_hub
 from .table import OFFER, POLICY, SILOS, Journey, Object, through
 from .travel import travel
@@ -67,6 +68,30 @@ def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     assert [line.partition("   ")[0] for line in lines[:-1]] == ["24 examples", "round 1/3", "round 2/3", "round 3/3"]
     assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
     assert "the whole training, alone" in umbel("agent", "audit", *where)
+
+
+@pytest.mark.frameworks
+@pytest.mark.usefixtures("four_silos")
+def test_a_fine_tuning_hands_over_its_model_and_its_predictions(hub: HubWithPods, tmp_path: Path) -> None:
+    job = shutil.copytree(CODE, tmp_path / "handover")
+    handover.download_base(job / "base")
+    manifest = handover.make_manifest("base")
+    for silo in manifest["spec"]["silos"]:
+        silo["resources"] = {"requests": {"memory": "1Gi"}, "limits": {"memory": "3Gi"}}
+    (job / "job.yaml").write_text(yaml.safe_dump(manifest))
+    (job / "requirements.txt").write_text("torch\ntransformers\naccelerate\npeft\n")
+    manifest["spec"]["app"]["image"] = hub.build(job)
+
+    def delete_pod(silo: str) -> None:
+        hub.node.kubectl("delete", "pods", "-n", silo, "-l", "umbel.dev/job=handover", "--grace-period=1")
+
+    def ask_agent(*words: str) -> str:
+        return umbel("agent", *words, "--kubeconfig", hub.node.kubeconfig, "--namespace", handover.RESTARTED)
+
+    handover.train_with_restart(hub, manifest, delete_pod)
+    hub.as_author("model", "get", hub.name, "-o", tmp_path / "model.safetensors")
+    umbel("export", job, "--model", tmp_path / "model.safetensors", "-o", tmp_path / "served")
+    handover.check_handover(tmp_path / "served", tmp_path / "model.record.json", ask_agent)
 
 
 @pytest.mark.frameworks
