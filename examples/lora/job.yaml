@@ -1,6 +1,6 @@
 # Three silos fine-tune a pretrained language model; only its adapters travel. The first run downloads the model.
 #   umbel run examples/lora/job.yaml
-#   python examples/lora/adapter.py runs/lora-<time>/model.safetensors lora-adapter
+#   umbel export runs/lora-<time> -o lora-adapter
 apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob
 metadata:

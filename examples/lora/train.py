@@ -8,7 +8,7 @@ import argparse
 from pydoc_data.topics import topics
 
 from peft import LoraConfig, get_peft_model
-from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
+from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments, default_data_collator
 
 from umbel import script
 
@@ -27,10 +27,10 @@ def network(base):
     return get_peft_model(AutoModelForCausalLM.from_pretrained(base), adapters)
 
 
-def examples(base, subject):
+def examples(tokenizer, subject):
     """This silo's chapters as rows of tokens. The end of the text is held out."""
     text = " ".join(word for chapter in CHAPTERS[subject] for word in topics[chapter].split())
-    tokens = AutoTokenizer.from_pretrained(base)(text, verbose=False)["input_ids"]
+    tokens = tokenizer(text, verbose=False)["input_ids"]
     pieces = [tokens[end - LENGTH : end] for end in range(LENGTH, len(tokens), LENGTH)]
     rows = [{"input_ids": piece, "labels": piece} for piece in pieces]
     return rows[:-HELD_OUT], rows[-HELD_OUT:]
@@ -60,8 +60,9 @@ def main():
         report_to="none",
         disable_tqdm=True,
     )
-    training, held_out = examples(args.model, args.subject)
-    trainer = Trainer(model, arguments, train_dataset=training, eval_dataset=held_out)
+    tokenizer = AutoTokenizer.from_pretrained(args.model)
+    training, held_out = examples(tokenizer, args.subject)
+    trainer = Trainer(model, arguments, default_data_collator, training, held_out, processing_class=tokenizer)
     script.attach(trainer)  # in a job, each evaluation now ends a round
     trainer.train()
 

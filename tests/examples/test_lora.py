@@ -5,14 +5,15 @@ from __future__ import annotations
 import ast
 import re
 import shutil
-import sys
 from pathlib import Path
 from pydoc_data.topics import topics
 
 import pytest
 import yaml
+from commands import umbel
+from export.exported import evaluate_without_umbel
 
-from .running import EXAMPLES, complete, execute, with_silos
+from .running import EXAMPLES, complete, with_silos
 
 FOLDER = EXAMPLES / "lora"
 
@@ -41,11 +42,6 @@ def test_adapters_travel_and_peft_loads_them(tmp_path: Path) -> None:
     assert second < first < 6  # an untrained model has ln(50,257) = 10.8
     assert all("lora_" in name for name in run.model)
 
-    script = [sys.executable, tmp_path / "lora/adapter.py"]
-    code, said = execute([*script, run.path / "model.safetensors", tmp_path / "adapter"], tmp_path)
-    assert code == 0, said
-    assert "than in the training" not in said
-    assert {"adapter_config.json", "adapter_model.safetensors"} <= {
-        file.name for file in (tmp_path / "adapter").iterdir()
-    }
-    assert re.search("^The statement .+", said, re.MULTILINE)
+    umbel("export", run.path, "-o", tmp_path / "adapter")
+    tokens = "model.generate(**tokenizer('The statement is', return_tensors='pt'), max_new_tokens=5)[0]"
+    assert re.match("The statement is.+", evaluate_without_umbel(tmp_path / "adapter", f"tokenizer.decode({tokens})"))
