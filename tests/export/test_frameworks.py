@@ -65,7 +65,7 @@ def train(model, batches):
         model.fit(*batch)
 def evaluate(model, batches):
     return {"loss": ((model.predict(x) - y) ** 2).mean()}
-app = umbel.sklearn.federate(steps, train, evaluate, lambda ctx: ([(x, y)], [(x, y)]), features=2)
+app = umbel.sklearn.federate(steps, train, evaluate, lambda ctx: ([(x, y)], [(x, y)]), features=2, classes=None)
 """
 BERT = """
 import torch
@@ -91,6 +91,7 @@ JOBS = {  # what the job and its user share, the rest of the job, and the argume
 }
 
 
+@pytest.mark.filterwarnings("ignore:__array__ implementation")  # Keras' own
 @pytest.mark.parametrize("name", JOBS)
 def test_the_folder_gives_the_loss_of_the_job(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
