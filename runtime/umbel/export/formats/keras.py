@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import keras
+
 from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_merge
 from umbel.export.messages import ExportRequest, SavedModel
 from umbel.frameworks.keras.adapter import load_file
@@ -19,7 +21,8 @@ def export_keras(request: ExportRequest, model: Any) -> SavedModel:
     unloaded = load_file(model, ModelFile(request.model, mapped=True), OTHER_CODE)
     warnings = check_unloaded(request, unloaded, weights_by_name(model))
     # The optimizer's state is not the training's, and a loss of the user's own would be needed to load the file.
-    model.compile(optimizer=None)
+    keras.Model.compile(model, optimizer=None)  # a subclass may have other arguments
+    model.compiled = False
     model.save(Path(request.folder, FILE))
     loading = [
         "import keras",
