@@ -31,7 +31,7 @@ class TorchWeights(Weights):
             module = module.module
         self._module = module
         self.model = module
-        tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if tensor.isfinite().all()}
+        tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if _is_finite(tensor)}
         self._initial_tensors = tensors
         parameters = set(module.parameters())
         in_peft = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
@@ -89,6 +89,12 @@ class TorchWeights(Weights):
     def get_watched_steps(self) -> tuple[int, Sequence[str], Collection[Remark]]:
         corrected = [name for name, tensor in self._find_tensors().items() if tensor in self._steps.corrected]
         return self._steps.max_per_parameter, corrected, call_of(self._context).report.remarks
+
+
+def _is_finite(tensor: torch.Tensor) -> bool:
+    """A finite sum proves it, and takes a fraction of the time and memory of `isfinite`. A sum may also overflow."""
+    has_finite_sum = tensor.element_size() > 1 and tensor.detach().sum().isfinite()  # float8 has no sum
+    return bool(has_finite_sum or tensor.isfinite().all())
 
 
 def _get_sent_shape(tensor: torch.Tensor) -> tuple[int, ...]:
