@@ -4,7 +4,8 @@
 
 The model is a GPT-2 with random weights, and its file and record are written as a server would, without a training.
 The bound is the script's start plus twice its time to write the model, and two copies of the model in memory. Memory is
-the sampled peak of all processes, with mapped files, above that of a script that has only imported its libraries.
+the sampled peak of all processes, above that of a script that has only imported its libraries. It leaves out the
+unchanged pages of mapped files, which belong to the kernel's cache.
 """
 
 from __future__ import annotations
@@ -38,7 +39,8 @@ from peft import LoraConfig, get_peft_model
 from transformers import GPT2LMHeadModel
 from umbel import script
 
-libraries = psutil.Process().memory_info().rss
+memory = psutil.Process().memory_info()
+libraries = memory.rss - memory.shared
 model = GPT2LMHeadModel.from_pretrained("base")
 if "lora" in sys.argv:
     model = get_peft_model(model, LoraConfig(task_type="CAUSAL_LM", fan_in_fan_out=True))
@@ -64,7 +66,8 @@ def measure(*arguments: str) -> Cost:
     child = psutil.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, env=environment)
     while child.poll() is None:
         with contextlib.suppress(psutil.NoSuchProcess):
-            peak = max(peak, sum(process.memory_info().rss for process in (child, *child.children(recursive=True))))
+            memories = [process.memory_info() for process in (child, *child.children(recursive=True))]
+            peak = max(peak, sum(memory.rss - memory.shared for memory in memories))
         time.sleep(0.05)
     if child.returncode:
         sys.exit(f"{' '.join(arguments)} has failed")

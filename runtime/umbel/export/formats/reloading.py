@@ -14,7 +14,8 @@ import torch
 
 from umbel.errors import UmbelError, described
 from umbel.frameworks.torch.loading import without_replaced
-from umbel.frameworks.torch.tensors import unwrapped_state_dict
+from umbel.frameworks.torch.tensors import as_sent, unwrapped_state_dict
+from umbel.tensors.frozen import digest
 
 LONGEST_CAUSE = 300  # characters; torch lists every tensor that does not fit
 
@@ -66,10 +67,15 @@ def find_differing(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -
             continue
         if name not in expected or name not in actual or expected[name].shape != actual[name].shape:
             raise LoadsOtherModel(f"{name!r} is missing in one of them, or has another shape")
-        dtype = torch.promote_types(expected[name].dtype, actual[name].dtype)
-        if not torch.equal(expected[name].to("cpu", dtype), actual[name].to("cpu", dtype)):
+        if not _has_same_values(expected[name], actual[name]):
             differing[name] = expected[name]
     return differing
+
+
+def _has_same_values(one: torch.Tensor, other: torch.Tensor) -> bool:
+    """Hashing is several times as fast as `torch.equal`."""
+    dtype = torch.promote_types(one.dtype, other.dtype)
+    return digest(as_sent(one.to(dtype))) == digest(as_sent(other.to(dtype)))
 
 
 def check_equal(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -> None:
