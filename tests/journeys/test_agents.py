@@ -151,8 +151,8 @@ class HubWithAgents(Hub):
         return "\n".join([super().story(), *(log.read_text()[-2500:] for log in logs)])
 
 
-@pytest.fixture(scope="module")
-def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
+@contextlib.contextmanager
+def hub_without_silos(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
     folder = tmp_path_factory.mktemp("hub")
     with serving(tmp_path_factory.mktemp("api")) as api, contextlib.ExitStack() as stack:
         install(api, [])
@@ -161,7 +161,12 @@ def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgen
         operator = Operator(api.kubeconfig_for("umbel-system", "umbel-operator"), folder)
         stack.callback(operator.kill)
         operator.start()
-        hub = HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+        yield HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+
+
+@pytest.fixture(scope="module")
+def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubWithAgents]:
+    with hub_without_silos(tmp_path_factory) as hub, contextlib.ExitStack() as stack:
         for silo in SILOS:
             stack.enter_context(hub.agent(silo, {"process": {"python": sys.executable, "appPath": [str(CODE)]}}))
         hub.await_silos()
@@ -255,6 +260,21 @@ def test_a_silo_with_an_old_copy_of_the_code_is_named(hub: HubWithAgents, tmp_pa
     assert warning.startswith("the code in with-old-code differs from the job's image")
     assert "problem.py" not in json.dumps(hub.job())
     assert f"this silo's code is not that of the job's image: {copy}/problem.py differs;" in log
+
+
+@pytest.mark.timeout(1800)  # it waits for its image
+@pytest.mark.parametrize("place", [pytest.param("center", marks=pytest.mark.slurm), "server_room"])
+def test_a_silo_tries_an_analysis(
+    place: str, request: pytest.FixtureRequest, hub: HubWithAgents, tmp_path: Path
+) -> None:
+    silo = request.getfixturevalue(place)
+    manifest = Journey("analysis", "processes", "plain", "none").uninterrupted((*SILOS[:-1], silo))
+    image = hub.image_for(manifest["spec"]["app"]) if silo == SERVER_ROOM else IMAGE
+    datasets.write(hub.data, [silo])
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
+    hub.ask_agent(silo, "try", str(tmp_path / "job.yaml"), "--yes", f"--image={image}", f"--out={tmp_path}/alone.html")
+    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
+    assert not list((hub.folder / silo / "state/trials").iterdir())
 
 
 @pytest.mark.slurm

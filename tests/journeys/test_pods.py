@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator
@@ -18,6 +19,8 @@ from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
 from . import datasets, handover
+from .cohort import run_study
+from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub import person
 from .place import CODE, Ending, result_in
 from .pods import HubWithPods, installed_hub
@@ -58,6 +61,18 @@ def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("four_silos")
+def test_an_analysis_is_tried_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
+    manifest = Journey("analysis", "pods", "plain", "tried").uninterrupted(SILOS)
+    datasets.write(hub.data, SILOS)
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    operator = hub.node.kubectl("get", "deployments", "-n", "umbel-system", "-o", "json")
+    (image,) = set(re.findall(r"[\w.:/-]+/umbel-analysis@sha256:\w+", operator))
+    where = ("--kubeconfig", hub.node.kubeconfig, "--namespace", "east")
+    umbel("agent", "try", tmp_path / "job.yaml", f"--image={image}", f"--out={tmp_path}/alone.html", *where)
+    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
+
+
+@pytest.mark.usefixtures("four_silos")
 def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     manifest = Journey("client", "pods", "plain", "tried").uninterrupted(SILOS)
     datasets.write(hub.data, SILOS)
@@ -72,6 +87,14 @@ def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     umbel(*model, "--remove")
     assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
     assert "the whole training, alone" in umbel("agent", "audit", *where)
+
+
+def test_a_study_on_cohorts_from_databases(hub: HubWithPods, tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        hospitals = [stack.enter_context(hospital_in_pods(hub, number)) for number in (1, 2, 3)]
+        hub.await_silos()
+        check_by_helm(hub, hospitals[0])
+        run_study(hub, hospitals, partial(add_image, hub), tmp_path)
 
 
 @pytest.mark.frameworks

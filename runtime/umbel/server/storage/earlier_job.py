@@ -16,6 +16,7 @@ from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.absences import Absences
+from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import UpdateCounts
@@ -80,6 +81,7 @@ def take_over(
     if not job.spec.evaluation.initial:
         saved.initial = None
     saved.absences = Absences()
+    saved.examples = SavedExamples()  # a new job may have new data
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     best = state.get("board", {}).get("best")
