@@ -22,6 +22,7 @@ SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
 CHANGES: dict[str, tuple[Any, Any]] = {
     "app.image": ("a", "b"),
     "app.client": ("a:b", "a:c"),
+    "app.keepFiles": (True, False),
     "seed": (1, 2),
     "model.initial.from": ("Checkpoint", "App"),
     "model.initial.uri": ("/m", "/n"),

@@ -7,10 +7,12 @@ from enum import Enum
 from typing import Any
 
 from umbel.job import FederatedJob
+from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.events import PreflightChanged, StartingChanged
+from umbel.rounds.example_counts import ExampleCounts
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
@@ -76,6 +78,7 @@ class State:
         self.preflight = PreflightChanged(frozenset(), {})
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
+        self.example_counts = ExampleCounts()
         self.paying_for_repeats: set[str] = set()  # silos with older clients; see `umbel.rounds.budget`
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
@@ -105,6 +108,16 @@ class State:
             saved.attendance.late_evaluations_in_a_row = 0
         saved.absences.timeout = self.settings.timeout
         saved.absences.evaluation_timeout = self.settings.evaluation_timeout
+
+    def note_examples(self, attempt: Attempt) -> None:
+        members = self.membership
+        # A pool's devices have no lasting names, and only a simulation has more members than a job can list.
+        if self.job.spec.pool is None and members.member_count() <= MAX_SILOS:
+            test_silos = {silo: members.sessions[silo] for silo in members.test_silos & members.sessions.keys()}
+            # A simulation connects its evaluators without counting their examples.
+            examples = {silo: member.examples for silo, member in test_silos.items() if member.examples}
+            examples |= {silo: member.examples for silo, member in attempt.cohort.items()}
+            self.saved.examples = self.example_counts.observe(examples, self.saved.examples)
 
     def note_attendance(self, attempt: Attempt, outcomes: do.RoundOutcomes, *, commits: bool) -> None:
         """Counts the silos that a closed attempt lacks. A silo whose script has ended is not one of them."""

@@ -215,6 +215,9 @@ class ScriptRun(ABC):
         description = weights.description
         digests = {name: frozen.digest(array) for name, array in weights.get(description.frozen)}
         client.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), digests, has_trainer))
+        if client.task.use_model:
+            client.task.use_model(weights)
+            client.answer(Nothing())
         # The job's initial model comes from a run of the script too, which is asked for its weights here.
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))

@@ -18,6 +18,7 @@ from typing import Any
 from transformers.trainer_callback import TrainerCallback, TrainerState
 from transformers.trainer_utils import TrainOutput
 
+from umbel.frameworks.common.model_builder import processor_of
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
@@ -142,6 +143,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             run.begin_again()
             return
         weights = TorchWeights(trainer.model)
+        weights.processor = processor_of(trainer)
         weights.check_optimizers([trainer.optimizer])
         run.start(weights, run.count_examples("examples", trainer.train_dataset), monitored)
 

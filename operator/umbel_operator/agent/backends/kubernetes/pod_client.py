@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from umbel_operator.agent import client_variables, identity
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
+from umbel_operator.agent.backends.kubernetes.client_snapshot import ClientSnapshot, remove_snapshots
 from umbel_operator.agent.backends.kubernetes.diagnosis import (
     SECRET_MISSING,
     diagnose,
@@ -20,12 +21,14 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
 )
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, needs_other_image, with_path_check
 from umbel_operator.agent.client_variables import shares_exceptions
+from umbel_operator.agent.confinement.in_pod import with_probe
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.plan import Clocks, Draft, Object
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.state import SnapshotState, database_of, with_snapshot
 from umbel_operator.conditions import seconds
 from umbel_operator.names import DIGEST
 
@@ -41,6 +44,7 @@ class ClusterObjects:
     ``secret_missing``: whether a Secret of the dataset, or a key in it, does not exist. ``earlier_volume``: the claim
     with the state of the job that this one continues. ``watched_rounds``: `rounds_until_stopped` of the pods as the
     watch has last shown them; they may be gone. ``outlet``: the one that the site file names, if it exists.
+    ``snapshots``: the claims, pods and NetworkPolicies of its snapshots.
     """
 
     deployments: tuple[Object, ...] = ()
@@ -53,20 +57,22 @@ class ClusterObjects:
     earlier_volume: str = ""
     watched_rounds: Mapping[str, str] = field(default_factory=dict)
     outlet: manifests.Outlet | None = None
+    snapshots: tuple[Object, ...] = ()
 
     def without(self, jobs: Collection[str]) -> ClusterObjects:
         """Leaves out the objects of the jobs with these uids."""
 
-        def kept(found: tuple[Object, ...]) -> tuple[Object, ...]:
-            return tuple(obj for obj in found if job_uid(obj) not in jobs)
+        def of_other_jobs(objects: tuple[Object, ...]) -> tuple[Object, ...]:
+            return tuple(obj for obj in objects if job_uid(obj) not in jobs)
 
         return replace(
             self,
-            deployments=kept(self.deployments),
-            secrets=kept(self.secrets),
-            network_policies=kept(self.network_policies),
-            volumes=kept(self.volumes),
-            pods=kept(self.pods),
+            deployments=of_other_jobs(self.deployments),
+            secrets=of_other_jobs(self.secrets),
+            network_policies=of_other_jobs(self.network_policies),
+            volumes=of_other_jobs(self.volumes),
+            pods=of_other_jobs(self.pods),
+            snapshots=of_other_jobs(self.snapshots),
             watched_rounds={uid: rounds for uid, rounds in self.watched_rounds.items() if uid not in jobs},
         )
 
@@ -91,6 +97,13 @@ class PodClient:
         self._site = site
         self._seen = seen
         self._namespace = namespace
+        self._snapshot: ClientSnapshot | None = None
+        if client is not None and database_of(site, client.dataset) is not None:
+            self._snapshot = ClientSnapshot(client, site, seen.snapshots, namespace, image)
+            complete = self._snapshot.state.snapshot
+            if complete is not None:
+                location = {"volume_claim": self._snapshot.name, "sub_path": complete.file}
+                self._site = with_snapshot(site, client.dataset, complete, **location)
 
     @property
     def _client(self) -> FederatedClient:
@@ -109,8 +122,8 @@ class PodClient:
     @property
     def first_started(self) -> float | None:
         """The state volume is made for the first start, and outlives all other objects."""
-        made = ((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
-        return seconds(made) if made else None
+        created_at = ((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
+        return seconds(created_at) if created_at else None
 
     @property
     def state_id(self) -> str:
@@ -118,8 +131,8 @@ class PodClient:
 
     @property
     def runs(self) -> bool:
-        found = self._own(self._seen.deployments)
-        return found is not None and bool(found["spec"].get("replicas"))
+        deployment = self._own(self._seen.deployments)
+        return deployment is not None and bool(deployment["spec"].get("replicas"))
 
     @property
     def is_pending(self) -> bool:
@@ -131,8 +144,8 @@ class PodClient:
 
     @property
     def rounds_sent(self) -> str | None:
-        said = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
-        return next((rounds for rounds in said if rounds is not None), None)
+        reported = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
+        return next((rounds for rounds in reported if rounds is not None), None)
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
@@ -145,9 +158,22 @@ class PodClient:
     @property
     def has_remains(self) -> bool:
         seen = self._seen
-        return bool(seen.deployments or seen.pods or seen.secrets or seen.network_policies)
+        return bool(seen.deployments or seen.pods or seen.secrets or seen.network_policies or seen.snapshots)
+
+    @property
+    def snapshot_state(self) -> SnapshotState | None:
+        return self._snapshot.state if self._snapshot is not None else None
+
+    def take_snapshot(self, now: float, draft: Draft) -> None:
+        if self._snapshot is not None:
+            self._snapshot.take(now, draft)
+
+    def remove_snapshots(self, draft: Draft) -> None:
+        """Kubernetes keeps a deleted claim until the client's pod has ended."""
+        remove_snapshots(self._seen.snapshots, draft)
 
     def remove_earlier_jobs(self, draft: Draft) -> None:
+        remove_snapshots(self._snapshot.leftovers if self._snapshot is not None else self._seen.snapshots, draft)
         for volume in self._seen.volumes:
             if not self._is_own(volume):
                 self._retain_or_delete(volume, draft)
@@ -181,15 +207,15 @@ class PodClient:
         client = self._client
         site = self._site
         seen = self._seen
-        found = self._own(seen.deployments)
-        server = client.server or (manifests.server_of(found) if found else None)
+        existing = self._own(seen.deployments)
+        server = client.server or (manifests.server_of(existing) if existing else None)
         if server is not None and seen.outlet is not None:
             server = through_outlet(server, seen.outlet.address)
         if _is_terminating(seen.deployments):
             draft.look_again(GOING_SECONDS)
         elif self._lacks_outlet and wanted:
             draft.look_again(OUTLET_SECONDS)
-        elif server is not None and (found or wanted):
+        elif server is not None and (existing or wanted):
             if wanted:
                 self._ensure_volume(draft)
             policy = manifests.network_policy(client, site, self._namespace, server, seen.outlet)
@@ -197,6 +223,7 @@ class PodClient:
             if not self._lacks_outlet and (before is None or _differs(policy, before)):
                 draft.actions.append(ApplyObject(policy))
             replicas = int(wanted)
+            # What is added before `checked` is in the Deployment's digest, so a change of it restarts the client.
             deployment = manifests.deployment(client, site, self._namespace, server, replicas)
             if seen.outlet is not None:
                 deployment = manifests.without_proxy_for(deployment, seen.outlet.host)
@@ -204,23 +231,24 @@ class PodClient:
                 deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
             checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
             if (
-                found is None
-                or _needs_restart(deployment, found)
-                or client_variables.table_changed(client, site, manifests.table_digest_of(found))
-                or found["spec"].get("replicas") != replicas
-                or needs_other_image(checked, found, seen.pods)
+                existing is None
+                or _needs_restart(deployment, existing)
+                or client_variables.table_changed(client, site, manifests.table_digest_of(existing))
+                or existing["spec"].get("replicas") != replicas
+                or needs_other_image(checked, existing, seen.pods)
             ):
-                draft.actions.append(ApplyObject(manifests.with_table(checked, client, site)))
+                draft.actions.append(ApplyObject(manifests.with_table(with_probe(checked), client, site)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
         seen = self._seen
-        for kind, found in (
+        for kind, objects in (
             ("Deployment", seen.deployments),
             ("Secret", seen.secrets),
             ("NetworkPolicy", () if seen.pods else seen.network_policies),
         ):
-            draft.actions += [_delete(kind, obj) for obj in found if "deletionTimestamp" not in obj["metadata"]]
+            draft.actions += [_delete(kind, obj) for obj in objects if "deletionTimestamp" not in obj["metadata"]]
+        self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
         for volume in self._seen.volumes:
@@ -251,12 +279,12 @@ class PodClient:
 
     def _unbound(self) -> list[str]:
         dataset = self._client.dataset
-        named = self._seen.dataset_volume
+        data_claim = self._seen.dataset_volume
         unbound = [] if _bound(self._own(self._seen.volumes)) else ["the state volume"]
-        if self._site.datasets[dataset].volume_claim is not None:
-            if named is None:
+        if self._site.datasets[dataset].volume_claim is not None and self._snapshot is None:
+            if data_claim is None:
                 unbound.append(f"the volume of {dataset}, which does not exist")
-            elif not _bound(named):
+            elif not _bound(data_claim):
                 unbound.append(f"the volume of {dataset}")
         if any(one.volume_claim for one in self._site.datasets[dataset].volumes):
             unbound.append(f"possibly a further volume of {dataset}")  # named only if the scheduler waits for a volume
@@ -264,12 +292,12 @@ class PodClient:
 
     def _ensure_volume(self, draft: Draft) -> None:
         """An existing volume is not written again, because only the size in its spec may change, and only grow."""
-        found = self._own(self._seen.volumes)
-        if found is None:
+        claim = self._own(self._seen.volumes)
+        if claim is None:
             draft.actions.append(ApplyObject(manifests.state_volume(self._client, self._site, self._namespace)))
-        elif manifests.RETAINED in found["metadata"].get("labels", {}):
+        elif manifests.RETAINED in claim["metadata"].get("labels", {}):
             labels = {manifests.RETAINED: None}
-            draft.actions.append(SetLabels("PersistentVolumeClaim", found["metadata"]["name"], labels))
+            draft.actions.append(SetLabels("PersistentVolumeClaim", claim["metadata"]["name"], labels))
 
     def _retain_or_delete(self, volume: Object, draft: Draft) -> None:
         """Leaves a volume alone that was retained before, whatever the site file says now. A claim that never got a
@@ -282,8 +310,8 @@ class PodClient:
         else:
             draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {manifests.RETAINED: "true"}))
 
-    def _own(self, found: Iterable[Object]) -> Object | None:
-        mine = (obj for obj in found if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
+    def _own(self, objects: Iterable[Object]) -> Object | None:
+        mine = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
         return next(mine, None)
 
     def _is_own(self, obj: Object) -> bool:
@@ -303,15 +331,15 @@ def _bound(volume: Object | None) -> bool:
     return bool(((volume or {}).get("status") or {}).get("phase") == "Bound")
 
 
-def _differs(wanted: Object, found: Object) -> bool:
-    annotations = (found.get("metadata") or {}).get("annotations") or {}
+def _differs(wanted: Object, existing: Object) -> bool:
+    annotations = (existing.get("metadata") or {}).get("annotations") or {}
     return bool(annotations.get(DIGEST) != wanted["metadata"]["annotations"][DIGEST])
 
 
-def _needs_restart(wanted: Object, found: Object) -> bool:
+def _needs_restart(wanted: Object, existing: Object) -> bool:
     """Whether the client has to be restarted. A client that an earlier version has started goes on after an upgrade."""
-    return _differs(wanted, found) and _differs(manifests.earlier_deployment(wanted), found)
+    return _differs(wanted, existing) and _differs(manifests.earlier_deployment(wanted), existing)
 
 
-def _is_terminating(found: Iterable[Object]) -> bool:
-    return any("deletionTimestamp" in obj["metadata"] for obj in found)
+def _is_terminating(objects: Iterable[Object]) -> bool:
+    return any("deletionTimestamp" in obj["metadata"] for obj in objects)
