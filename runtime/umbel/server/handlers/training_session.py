@@ -28,6 +28,7 @@ from umbel.manifest.checks.privacy_conflicts import BOUND
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.code_check import served_digests
@@ -202,4 +203,6 @@ class TrainingSession(MemberSession):
         if failure:
             self._sessions.silos.failed(self._silo, EVALUATION if evaluation else TRAINING, failure)
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
+        if decline.after_loop and not evaluation:
+            reason = FAILED_AFTER_LOOP
         self._driver.feed(ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason))
