@@ -103,7 +103,7 @@ def read_bundle(path: Path) -> Bundle:
         raise BundleError(f"{path}: url: {url} is not an https:// address, nor wss://host[:port] of an entrance")
     try:
         x509.load_pem_x509_certificates(authorities.encode())
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         raise BundleError(f"{path}: authorities: are not certificates; take the file as it was printed") from None
     return Bundle(silo, url.rstrip("/"), domain, authorities, token, expires)
 
@@ -129,7 +129,7 @@ def agent_id(trust_domain: str, silo: str) -> str:
 
 def hashed(token: str) -> str:
     """Returns the hash that the hub stores. A token has 128 random bits, so it cannot be guessed from its hash."""
-    return hashlib.sha256(token.encode()).hexdigest()
+    return hashlib.sha256(token.encode(errors="surrogatepass")).hexdigest()  # JSON allows half a surrogate pair
 
 
 def request(key: ec.EllipticCurvePrivateKey, trust_domain: str, silo: str) -> str:

@@ -16,20 +16,21 @@ from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.rounds import actions as do
-from umbel.rounds import judging, preflight, reasons, scripts
+from umbel.rounds import budget, judging, preflight, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import CONTINUED, NOT_CLOSED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED
+from umbel.rounds.saved_state import CONTINUED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
 
 DECLINED = {  # by the protocol's names of the reasons
-    MEMORY: "the client ran out of memory: use smaller batches, or give it more memory",
+    MEMORY: "the client ran out of memory or was killed: if its log shows no other cause, give it more memory",
+    reasons.FAILED_AFTER_LOOP: "the code after the script's loop raised: see the client's log",
     DATA: "the data does not fit the job: see the client's log",
     "DECLINE_ERROR": "the client's code raised, or returned what cannot be sent: see the client's log",
     "DECLINE_UNSUPPORTED": "the client cannot do what the job asks for: see its log",
@@ -79,8 +80,8 @@ def _finish_job(state: State, end: do.Finish) -> None:
         saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
     if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
-    if end.outcome == "Complete" and saved.closing_asked and not saved.is_closed:
-        saved.message += f"; {NOT_CLOSED}"
+    if end.outcome == "Complete":
+        saved.message += scripts.describe_closing(saved)
     if end.outcome == "Complete" and saved.closed_unchanged:
         saved.message += f"; {SAME_CLOSING}"
     if end.outcome == "Complete" and saved.resumed:
@@ -117,13 +118,13 @@ def _step_gathering(state: State) -> bool:
         return _open_round(state)
     committed = state.saved.committed
     if committed < settings.total:
-        if not settings.may_train:
-            state.end = _end_for_spent_budget(state)
-        elif state.membership.is_exhausted(settings.quorum):
+        if not budget.may_train(state):
+            return _wind_up_spent_job(state)
+        if state.membership.is_exhausted(settings.quorum):
             state.end = _end_for_exhausted_pool(state)
         return state.end is not None or _open_round(state)
     # All rounds are done. The last model lacks its evaluation if the total was lowered, or is 0.
-    if settings.may_evaluate and state.saved.evaluated < committed:
+    if budget.may_evaluate(state) and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
     end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed")
     if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
@@ -144,6 +145,16 @@ def _check_test_silo_sizes(state: State) -> do.Finish | None:
         if silo in examples and examples[silo] < min_examples:
             return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(silo, min_examples))
     return None
+
+
+def _wind_up_spent_job(state: State) -> bool:
+    """Ends a job that may not train any more. It first evaluates its last model, if the budget for that is left."""
+    saved = state.saved
+    _cancel_stragglers(state)
+    if saved.committed and saved.evaluated < saved.committed and budget.may_evaluate(state):
+        return _open_evaluation_when_gathered(state)
+    state.end = _end_for_spent_budget(state)
+    return True
 
 
 def _end_for_spent_budget(state: State) -> do.Finish:
@@ -204,7 +215,7 @@ def _open_round(state: State) -> bool:
     if number == 1:
         state.round_opened_at = state.saved.active_seconds
         state.saved.absences.opened_at = state.round_opened_at
-    if state.settings.noise is not None:  # every attempt is charged to the budget, also one that will be abandoned
+    if state.settings.noise is not None:  # every attempt counts in the published ε, also one that will be abandoned
         state.saved.trainings += 1
     state.unsaved = True
     previous = state.attempt if state.get_stragglers() else None
@@ -320,7 +331,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if verdict.commit and scripts.separate_closing(state, attempt):
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if verdict.commit and not attempt.is_ending:
-        state.saved.some_ended += attempt.ended > 0
+        state.saved.some_ended += attempt.ended > len(state.without_best)
+        state.note_examples(attempt)
         state.saved.closing_round = attempt.round if attempt.closing else 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
@@ -333,10 +345,13 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if state.end is None and scripts.have_ended(state, attempt):
         state.end = scripts.decide_end(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
+    if scripts.have_failed_after_loop(attempt):
+        return abandon(state, attempt, reasons.FAILED_AFTER_LOOP, outcomes, counted=True)
     # Under maxParticipations, other devices can take the place of those that have spent their budgets.
     budgets_end_job = state.settings.noise is not None and not state.settings.max_participations
     if state.end is None and budgets_end_job and attempt.failed_by_budgets():
-        state.end = _end_for_spent_budget(state)
+        state.settings.training_is_spent = True
+        return abandon(state, attempt, verdict.reason, outcomes, counted=False)
     # Silos that are not eligible now will be later, so they do not use up maxConsecutiveAbandoned.
     excused = attempt.failed_by_ineligibility(
         state.settings, deadline=verdict.deadline, connected=state.membership.is_connected
@@ -366,6 +381,8 @@ def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutco
     saved.abandoned += 1
     if saved.abandoned >= state.settings.max_consecutive_abandoned and state.end is None:
         message = f"round {attempt.round} was abandoned {saved.abandoned} times in a row, the last time: {reason}"
+        if reason == reasons.FAILED_AFTER_LOOP:
+            message = scripts.describe_failure_after_loop(saved)
         causes = failure_causes(state.job, attempt, outcomes)
         if causes:
             message += f" ({causes})"
@@ -380,6 +397,10 @@ def _evaluate_or_release(state: State) -> bool:
     if state.end is not None or not _evaluation_due(state):
         release(state)
         return True
+    return _open_evaluation_when_gathered(state)
+
+
+def _open_evaluation_when_gathered(state: State) -> bool:
     membership = state.membership
     if state.settings.suspended or membership.members is None or state.awaits_starters():
         return False
@@ -403,18 +424,18 @@ def _has_unspent_evaluators(state: State) -> bool:
 def _evaluation_due(state: State) -> bool:
     every = state.settings.evaluate_every
     committed = state.saved.committed
-    return state.settings.may_evaluate and (committed % every == 0 or committed >= state.settings.total)
+    is_last = committed >= state.settings.total or not budget.may_train(state)
+    return budget.may_evaluate(state) and (committed % every == 0 or is_last)
 
 
 def _initial_evaluation_due(state: State) -> bool:
     """A job without rounds evaluates its initial model anyway, as its last one."""
     is_asked = bool(state.job.spec.evaluation.initial) and state.settings.total > 0
-    return is_asked and state.settings.may_evaluate and not state.saved.committed and state.saved.evaluated < 0
+    return is_asked and budget.may_evaluate(state) and not state.saved.committed and state.saved.evaluated < 0
 
 
 def _open_initial_evaluation(state: State) -> bool:
-    if not state.settings.has_budget_for_all_evaluations:
-        # One more repeat would spend what is planned for the last model, whose metrics matter more.
+    if not budget.may_evaluate_initial_model(state):
         state.saved.initial = InitialEvaluation(is_missing=True)
         state.saved.evaluated = 0
         state.unsaved = True
@@ -444,6 +465,7 @@ def _open_evaluation(state: State) -> bool:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
     if state.settings.noise is not None:
+        state.settings.training_is_spent = not budget.may_train(state)  # the last model is sent without compression
         state.saved.evaluations += 1
         state.unsaved = True
     state.evaluate_at_once = False

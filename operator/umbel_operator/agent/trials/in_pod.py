@@ -12,14 +12,14 @@ from umbel.errors import CliError
 from umbel_operator import kube, names
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests, path_check
-from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods
+from umbel_operator.agent.backends.kubernetes.backend import count_trial_pods, find_agent_image
 from umbel_operator.agent.backends.kubernetes.manifests import TRIAL, TRIAL_OF, Object
 from umbel_operator.agent.backends.local import client_command
+from umbel_operator.agent.confinement.in_pod import probe_waiting, with_probe
 from umbel_operator.agent.federatedclient import CLIENT, SILO, ServerAddress
 from umbel_operator.agent.settings.site_datasets import STATE
 from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
-AGENTS = "app.kubernetes.io/name=umbel-agent"
 CONTAINER = "client"
 MODEL_FOLDER = "/umbel-trial-model"
 OUT_OF_REACH = (0, 502, 503, 504)  # statuses of an API server that restarts, or of a link that is down
@@ -35,7 +35,7 @@ async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
         running = sum(bool(deployment["spec"]["replicas"]) for deployment in deployments)
         return running + await count_trial_pods(api, namespace, silo)
 
-    pod = trial_pod(trial, namespace, await _agent_image(api, namespace))
+    pod = trial_pod(trial, namespace, await find_agent_image(api, namespace))
     await trial.wait_for_turn(count_others)
     try:
         await api.create(no_connections(name, namespace))
@@ -57,7 +57,7 @@ def trial_pod(trial: Trial, namespace: str, agent_image: path_check.AgentImage |
     client = trial.client
     site = trial.site
     deployment = manifests.deployment(replace(client, terms=""), site, namespace, ServerAddress("", ""), 1)
-    template = path_check.with_path_check(deployment, agent_image)["spec"]["template"]
+    template = with_probe(path_check.with_path_check(deployment, agent_image))["spec"]["template"]
     pod = template["spec"]
     (container,) = pod["containers"]
     variables = trial.variables(data=datasets.data_path(site.datasets[client.dataset]), state=STATE)
@@ -84,14 +84,6 @@ def no_connections(name: str, namespace: str) -> Object:
         "metadata": {"name": name, "namespace": namespace, "labels": {names.MANAGED_BY: "umbel", TRIAL: name}},
         "spec": {"podSelector": {"matchLabels": {TRIAL: name}}, "policyTypes": ["Ingress", "Egress"]},
     }
-
-
-async def _agent_image(api: kube.Kube, namespace: str) -> path_check.AgentImage | None:
-    """Returns the image with which the chart's agent checks that a `subPath` exists."""
-    for deployment in await api.list(kube.DEPLOYMENT, namespace, selector=AGENTS):
-        variables = deployment["spec"]["template"]["spec"]["containers"][0].get("env") or ()
-        return path_check.AgentImage.of({variable["name"]: variable.get("value", "") for variable in variables})
-    return None
 
 
 async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
@@ -149,12 +141,13 @@ def _second_of(line: bytes) -> str:
 
 def _why_failed(status: Object) -> str:
     checks = (each.get("state", {}).get("terminated", {}) for each in status.get("initContainerStatuses") or ())
-    return str(next((check["message"].strip() for check in checks if "message" in check), status.get("message", "")))
+    failures = (check["message"].strip() for check in checks if "message" in check and check.get("exitCode") != 0)
+    return str(next(failures, status.get("message", "")))
 
 
 def _why_waiting(trial: Trial, status: Object, state: Object) -> str:
     """Raises CliError if waiting will not help."""
-    waiting = state.get("waiting") or {}
+    waiting = probe_waiting(status) or state.get("waiting") or {}
     if waiting.get("reason") in diagnosis.PULLING:
         remedy = "the job's author has to push it, or you have to set pods.imagePullSecrets"
         raise CliError(f"the image {trial.client.image} cannot be pulled; {remedy}")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -78,6 +78,7 @@ class ScriptClient(Client):
     simulated_silos: Sequence[str] = ()  # they take the machine's GPUs in this order
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
+    only_tests = False  # for a comparison: it validates trained models, and ignores the checkpoints in their states
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -114,15 +115,8 @@ class ScriptClient(Client):
 
     def initial(self, ctx: Context) -> Tensors:
         """Runs the script on the sample, up to its loop. A silo's own initial model could reveal its data."""
-        sample = self._folder / self._command.sample
-        if not sample.exists():
-            raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
-        try:
-            with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
-                arrays = Tensors()
-                process.ask(ScriptTask("initial"), {}, arrays.__setitem__, StepCounter())
-        except Unsupported as error:
-            raise Unsuitable(f"spec.app.script: {error}") from None
+        arrays = Tensors()
+        process = self._ask_on_sample(ScriptTask("initial"), ctx, arrays.__setitem__)
         model = process.started.model
         self._initial = model
         self._has_trainer = process.started.has_trainer
@@ -132,6 +126,22 @@ class ScriptClient(Client):
         arrays.tied = [names for names in model.tied if len(names) > 1]
         arrays.addresses = model.addresses or {}
         return arrays
+
+    def use_model(self, ctx: Context, function: Callable[[Any], None]) -> None:
+        """Runs the script as `initial` does, and calls ``function`` with its `Weights` in the script's process."""
+        self._ask_on_sample(ScriptTask("initial", use_model=function), ctx, lambda name, array: None)
+
+    def _ask_on_sample(self, task: ScriptTask, ctx: Context, take: Callable[[str, Any], None]) -> ScriptProcess:
+        """Returns the process, which is closed."""
+        sample = self._folder / self._command.sample
+        if not sample.exists():
+            raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
+        try:
+            with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
+                process.ask(task, {}, take, StepCounter())
+        except Unsupported as error:
+            raise Unsuitable(f"spec.app.script: {error}") from None
+        return process
 
     def check_job(self, job: Context) -> None:
         """The manifest's checks have done this."""
@@ -146,7 +156,8 @@ class ScriptClient(Client):
         if not self._has_trainer:
             raise Unsuitable(
                 "spec.evaluation.initial: a script with `rounds` has no validation before its first epoch; leave this "
-                "field out, or use a trainer with `attach`"
+                "field out, and evaluate the initial model in a job of its own with spec.rounds.total: 0, or use a "
+                "trainer with `attach`"
             )
 
     # ---- in a silo
@@ -157,6 +168,7 @@ class ScriptClient(Client):
         job = call_of(ctx).job
         if job is not None:
             _check_model(started, job)
+            call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -180,6 +192,8 @@ class ScriptClient(Client):
         counter.stopped = trained.paused
         counter.report.resumed = self._resumed
         counter.report.closing = trained.closing
+        counter.report.best_round = trained.best_round
+        counter.report.by_trainer = trained.by_trainer
         if trained.narrowed:
             counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))
         self.checkpoint = trained.checkpoint.folder
@@ -248,7 +262,7 @@ class ScriptClient(Client):
         self._validates_initial = validates_initial
         if task.kind == "finish" and self._waits_before_loop:  # see `_choose_checkpoint`
             self.close()
-        resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state)
+        resumes = self._version < 0 and checkpoints.has_checkpoint(ctx.state) and not self.only_tests
         # A loop gets its checkpoint with a task, but a trainer needs it when its process starts.
         if resumes and self._process and self._process.started.has_trainer:  # it was started only to count its examples
             self.close()

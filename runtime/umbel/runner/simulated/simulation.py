@@ -26,6 +26,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
+from umbel.rounds.example_counts import EXAMPLES_CHANGED
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
 from umbel.rounds.warnings import SILOS_MISSING
@@ -295,6 +296,7 @@ class _Progress:
         view = self._simulator.view()
         is_published = view.gains and self._run.facts.outcome == "Complete"
         origin = replace(self._origin, gains={str(view.round): list(view.gains)} if is_published else {})
+        origin = replace(origin, examples_changed=EXAMPLES_CHANGED in view.warnings)
         write_model_records(self._run, rounds, origin)
 
     def run(self, history: Any) -> SimulationResult:
