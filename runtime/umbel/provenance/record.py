@@ -58,6 +58,10 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
     attempts = [attempt for attempt in history if attempt["round"] <= round]
     committed = {attempt["round"]: attempt for attempt in attempts if attempt.get("outcome") == "Committed"}
     last = committed.get(round, {})
+    # A job that ends early evaluates its last model in a second line of that round.
+    for attempt in attempts:
+        if attempt["round"] == round and attempt.get("evaluate") and not last.get("evaluate"):
+            last = {**last, "evaluate": attempt["evaluate"]}
     committed.pop(0, None)  # the evaluation of a model that was not trained
     obstacles = list(_find_obstacles(origin, list(committed.values()), round))
     return {
