@@ -47,6 +47,7 @@ COUNTS = st.sampled_from([1, 2, 20, 500, 2**53 - 1])
 KEYS = st.integers(-4, 8) | st.sampled_from([1024, 1025, 2**20 - 1, -(2**20), 2**31 - 1])
 CELLS = {
     **dict.fromkeys(pooled.ERRORS, st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: NUMBERS, 3: NUMBERS})),
+    "concordance": st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: COUNTS, 3: COUNTS | NUMBERS}),
     "mean": st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: st.integers(0, 1), 3: st.integers(0, 1)}),
     **dict.fromkeys(
         [*pooled.CURVES, "auc:macro:2", "average_precision:weighted:2", "recall:1", "f1:macro", "iou:foreground", "x"],
@@ -113,7 +114,7 @@ def test_unmasked_sums(kind, edits) -> None:
     """Under masks the server cannot check a silo's cells, and one silo can make the sum anything."""
     recorder = Recorder(JOBS["plain"], frozenset(), {}, 0.0)
     one_silo, unmasked = recorder.new_reducer(), recorder.new_reducer()
-    cells = {0: 40, 1: 20, 2: 0, 3: 0} if kind in pooled.FOUR_NUMBERS else {0: 20, 1: 20}
+    cells = {0: 40, 1: 20, 2: int(kind == pooled.CONCORDANCE), 3: 0} if kind in pooled.FOUR_NUMBERS else {0: 20, 1: 20}
     one_silo.add(40, read_cells(kind, cells) if kind else {"loss": 0.5})
     entry = census.encode_entry(census.describe_metrics(one_silo), NAMES).tobytes()
     layout = MetricWords(dict.fromkeys(SILOS, pb.SiloKeys()), NAMES, 3, 3, [entry] * 3)

@@ -141,3 +141,17 @@ def test_a_job_that_only_evaluates_spends_its_budget_on_that(tmp_path: Path) -> 
     (record,) = history(umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "out", quiet=True))
     multiplier = record["noise"]["accuracy"] * CLIENTS
     assert record["epsilon"] == pytest.approx(gaussian_epsilon(multiplier**-2, 1e-6))
+
+
+def test_a_simulation_whose_trainings_are_spent_has_the_metrics_of_its_last_model(tmp_path: Path) -> None:
+    manifest = job(tmp_path, 1000, rounds=2, evaluation={"everyRounds": 2})
+    refused_in_round_2 = CLIENT.replace("else 0.5", "else 0.5 if ctx.round == 1 else 1e30")
+    (tmp_path / "unequal.py").write_text(refused_in_round_2)
+    run = umbel.simulate(manifest, out=tmp_path / "out", quiet=True)
+    last = history(run)[-1]
+    assert (run.reason, last["round"]) == ("BudgetSpent", 1)
+    assert last["evaluate"]["accuracy"] == pytest.approx(0.1, abs=0.08)
+    record = json.loads((run.path / "model.record.json").read_text())
+    assert (record["rounds"]["fullUpdates"], record["metrics"]["evaluate"]) == (CLIENTS, last["evaluate"])
+    assert record["privacy"]["epsilon"] == last["epsilon"]
+    assert "spent after 1 " in (run.path / "report.html").read_text()
