@@ -67,6 +67,16 @@ def test_data_without_a_digest_are_refused_before_the_training(silo: Silo, capsy
     assert "umbel: --share: the dataset has no files" in capsys.readouterr().out
 
 
+def test_the_model_and_the_shared_metrics_are_those_of_the_closing_round(silo: Silo) -> None:
+    closing = 'model["body"][:] = 7\nscript.exchange()\nscript.report(20, loss=float(model["body"][0]))\n'
+    (silo.folder / "counting.py").write_text(BODY_AND_HEAD["script"] + closing)
+    silo.site["process"]["appPath"] = [str(silo.folder)]
+    silo.ask("try", silo.write("script", app={"script": "counting.py", "image": IMAGE}), "--train", "--share", "--yes")
+    (shared,) = json.loads((silo.state / "privacy/shared-trials.json").read_text())
+    assert shared["last"]["metrics"] == {"loss": 7}
+    assert load_file(next(silo.state.rglob(MODEL)))["body"] == 7
+
+
 def test_a_link_in_place_of_the_model_is_not_kept(tmp_path: Path) -> None:
     (tmp_path / RECORD).touch()
     (tmp_path / MODEL).symlink_to(RECORD)

@@ -121,6 +121,7 @@ class TrainingMember(Member):
         if not reconnected:
             await self._join(link, welcome)
         self._require_same_job(welcome)
+        self._protection.baselines.join(welcome, self._data.at_start)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
         self._code.sends_columns = COLUMNS in welcome.features and self._protection.noise is None
