@@ -99,7 +99,7 @@ class Exported(Client):
         return len(ctx.dataset.path.read_text())
 
     def evaluate(self, parameters, ctx):
-        if ctx.silo == "west":
+        if ctx.silo == "west" and ctx.round == 2:
             ctx.dataset.path.write_text("y" * 50)
         return super().evaluate(parameters, ctx)
 
@@ -108,7 +108,7 @@ app = Exported()
 
 
 def test_data_that_change_are_noted_at_the_silo_and_only_counted_at_the_hub(tmp_path: Path) -> None:
-    job = write_job(tmp_path, silos=[{"name": name, "dataset": name} for name in SILOS], rounds={"total": 4})
+    job = write_job(tmp_path, silos=[{"name": name, "dataset": name} for name in SILOS], rounds={"total": 6})
     (tmp_path / "client.py").write_text(CLIENT + NEW_EXPORT)
     for name in SILOS:
         (tmp_path / name).write_text("x" * 150)
@@ -119,12 +119,8 @@ def test_data_that_change_are_noted_at_the_silo_and_only_counted_at_the_hub(tmp_
     data = {name: read(run / "silos" / name / "state")["data"] for name in SILOS}
     assert {(own["digest"], own["examples"]) for own in data.values()} == {(f"sha256:{old}", 150)}
     assert [name for name in SILOS if data[name]["changes"]] == ["west"]
-    assert data["west"]["changes"][-1] == {
-        "digest": f"sha256:{new}",
-        "covers": "content",
-        "examples": 50,
-        "afterRound": 4,
-    }
+    (change,) = data["west"]["changes"]
+    assert (change["digest"], change["examples"]) == (f"sha256:{new}", 50)
     assert read(run)["notRepeatableBecause"] == ["a silo's number of examples has changed during the job"]
     assert "has changed in at least 1 of the silos" in (run / "report.html").read_text()
     at_hub = [path for path in run.rglob("*") if path.is_file() and not path.is_relative_to(run / "silos")]

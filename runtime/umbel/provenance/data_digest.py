@@ -102,7 +102,7 @@ def _digest_path(path: str) -> DataDigest:
 
 def _walk(root: str) -> Iterator[_Entry]:
     """Yields all that is below a folder. It follows links as the job's code would, except those that form a circle."""
-    folders = [("", root, (os.stat(root),))]
+    folders = [("", root, [os.stat(root)])]
     while folders:
         prefix, folder, ancestors = folders.pop()
         with os.scandir(folder) as children:
@@ -120,7 +120,7 @@ def _walk(root: str) -> Iterator[_Entry]:
                 yield _Entry(name, child.path, status.st_size if stat.S_ISREG(status.st_mode) else None)
                 is_open_folder = stat.S_ISDIR(status.st_mode) and os.access(child.path, os.R_OK | os.X_OK)
                 if is_open_folder and not any(os.path.samestat(status, ancestor) for ancestor in ancestors):
-                    folders.append((f"{name}/", child.path, (*ancestors, status)))
+                    folders.append((f"{name}/", child.path, [*ancestors, status]))
 
 
 def _hash_file(path: str) -> str:

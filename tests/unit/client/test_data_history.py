@@ -25,12 +25,20 @@ def start(state: Path, content: str) -> DataHistory:
 async def test_each_change_has_its_round(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     await start(tmp_path, "old").finish("job", 2, 30)
     history = start(tmp_path, "new")
-    for round, examples in (3, 30), (4, 30), (5, 31):
-        history.note_task("job", round, examples)
+    history.note_task("job", 3, 30)
+    history.note_task("job", 4, 30)
     (tmp_path / "rows").write_text("newer")
-    changes = [version("new", 30, round=3), version("new", 31, round=5), version("newer", 31, afterRound=6)]
+    history.note_task("job", 5, 31)
+    changes = [version("new", 30, round=3), version("newer", 31, round=5)]
     assert await history.finish("job", 6, 31) == version("old", 30, changes=changes, checkedAtEnd=True)
     assert "have changed during the job, as seen in round 3" in caplog.text
+
+
+async def test_a_change_that_keeps_the_examples_shows_at_the_end(tmp_path: Path) -> None:
+    history = start(tmp_path, "old")
+    history.note_task("job", 1, 30)
+    (tmp_path / "rows").write_text("new")
+    assert (await history.finish("job", 6, 30))["changes"] == [version("new", 30, afterRound=6)]
 
 
 @pytest.mark.parametrize(("job", "content"), [("job", "old"), ("another", "new")])

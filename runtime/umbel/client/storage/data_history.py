@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import logging
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -30,24 +31,28 @@ class DataHistory:
         self._file = state / FILE
         self._dataset = dataset
         self._examples: int | None = None  # in the latest task
-        self._unnoted: list[tuple[str, int, int]] = []  # the job, round and examples of tasks that await the digest
+        self._latest = self.at_start
+        self._unnoted: list[tuple[Future[DataDigest], str, int, int]] = []  # with the job, round and examples
         self._versions: list[dict[str, Any]] = []
 
     def note_task(self, job_uid: str, round: int, examples: int) -> None:
-        if examples != self._examples:
-            self._examples = examples
-            self._unnoted.append((job_uid, round, examples))
-            asyncio.wrap_future(self.at_start).add_done_callback(lambda _: self._note_waiting_tasks())
+        if examples == self._examples:
+            return
+        # The job's code has read other data since the start, as a script does that is started again.
+        if self._examples is not None and self._latest.done():
+            self._latest = start_digest(self._dataset)
+        self._examples = examples
+        self._unnoted.append((self._latest, job_uid, round, examples))
+        asyncio.wrap_future(self._latest).add_done_callback(lambda _: self._note_waiting_tasks())
 
     async def finish(self, job_uid: str, round: int, examples: int) -> dict[str, Any]:
         """Takes the digest again, and returns the ``data`` of the model's record. ``round``: the job's last."""
         self._versions = self._versions or self._read_versions(job_uid)
         examples = examples or self._examples or (self._versions[-1]["examples"] if self._versions else 0)
         at_end = start_digest(self._dataset)
-        await asyncio.wait([asyncio.wrap_future(self.at_start), asyncio.wrap_future(at_end)], timeout=END_SECONDS)
-        if self.at_start.done():
-            self._note_waiting_tasks()
-        is_checked = self.at_start.done() and at_end.done()
+        await asyncio.wait([asyncio.wrap_future(self._latest), asyncio.wrap_future(at_end)], timeout=END_SECONDS)
+        is_checked = self._latest.done() and at_end.done()
+        self._note_waiting_tasks()
         if is_checked:
             self._note_version(job_uid, {"afterRound": round}, at_end.result(), examples)
         else:
@@ -57,9 +62,9 @@ class DataHistory:
         return {**first, "changes": changes, "checkedAtEnd": is_checked}
 
     def _note_waiting_tasks(self) -> None:
-        while self._unnoted:
-            job_uid, round, examples = self._unnoted.pop(0)
-            self._note_version(job_uid, {"round": round}, self.at_start.result(), examples)
+        while self._unnoted and self._unnoted[0][0].done():
+            digest, job_uid, round, examples = self._unnoted.pop(0)
+            self._note_version(job_uid, {"round": round}, digest.result(), examples)
 
     def _note_version(self, job_uid: str, when: dict[str, int], digest: DataDigest, examples: int) -> None:
         self._versions = self._versions or self._read_versions(job_uid)
