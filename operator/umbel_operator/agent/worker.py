@@ -37,6 +37,8 @@ from umbel_operator.agent.reconcile import (
     reconcile,
 )
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.messages import Outcome, Snapshot
+from umbel_operator.agent.snapshots.state import AGENT_RUN
 from umbel_operator.agent.time_limit import EarlierDeadline
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.kube.kubeconfig import AccessError
@@ -124,6 +126,7 @@ class Worker:
         self._finished_since: float | None = None
         self._pending_seconds = 0.0
         self._pending_seen: float | None = None
+        self._logged_outcome: Outcome | None = None
         context.places.expect(name)
 
     @property
@@ -231,6 +234,7 @@ class Worker:
             raise
         await context.approvals.wait_for_answers()
         clocks = self._clocks(client, managed)
+        self._note_snapshot(client, managed)  # first, because the decider starts no client until the record is stored
         decider = Decider(context.site, context.approvals, context.privacy, context.record)
         decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
@@ -246,6 +250,25 @@ class Worker:
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
 
+    def _note_snapshot(self, client: FederatedClient, managed: ManagedClient) -> None:
+        """Tells the administrator of a snapshot, or of its fault, once."""
+        state = managed.snapshot_state
+        if state is None or state.outcome is None or state.outcome == self._logged_outcome:
+            return
+        if state.fault is not None and state.agent_run != AGENT_RUN:
+            return  # it is about to be tried again
+        outcome = self._logged_outcome = state.outcome
+        where = {"client": self.name, "name": f"datasets.{client.dataset}.database"}
+        if isinstance(outcome, Snapshot):
+            logs.info(f"the snapshot has {outcome.rows:,} rows", **where)
+            if self._context.record is not None:
+                self._context.record.note(entries.snapshot_taken(client, outcome))
+        elif outcome.is_temporary or state.is_running:
+            logs.warning("there is no snapshot yet; the agent keeps trying", error=outcome.message, **where)
+        else:
+            words = "the snapshot has failed; correct the cause, and restart the agent"
+            logs.error(words, trace=False, error=outcome.message, **where)
+
     def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient, trials: int) -> bool:
         """Returns False if the client would start now, but the silo runs as many clients and trials as it allows."""
         places = self._context.places
@@ -256,10 +279,10 @@ class Worker:
         places.give_back(self.name)
         return True
 
-    async def _note(self, *noted: dict[str, Any]) -> None:
+    async def _note(self, *contents: dict[str, Any]) -> None:
         record = self._context.record
-        if record is not None and noted:
-            record.note(*noted)
+        if record is not None and contents:
+            record.note(*contents)
             await record.saved()
 
     async def _observe_without_client(self) -> ManagedClient:
@@ -343,10 +366,10 @@ class Worker:
 
 def _unreadable_status(obj: kube.Object) -> kube.Object:
     words = "the agent does not understand this FederatedClient; it may be older than the hub"
-    said = [Condition(type_, "False", INVALID, words) for type_ in (ACCEPTED, READY)]
+    conditions = [Condition(type_, "False", INVALID, words) for type_ in (ACCEPTED, READY)]
     generation = obj["metadata"].get("generation", 1)
     before: list[dict[str, Any]] = client_schema.status_of(obj).get("conditions") or []
-    return {"observedGeneration": generation, "conditions": merge(before, said, generation, time.time())}
+    return {"observedGeneration": generation, "conditions": merge(before, conditions, generation, time.time())}
 
 
 def _newer(obj: kube.Object, than: kube.Object) -> bool:

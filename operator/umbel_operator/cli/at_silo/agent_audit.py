@@ -134,6 +134,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             extent = "an analysis" if entry["client"] == STOCK_APP["client"] else extent
             extent += ", to be shared" if entry.get("shared") else ""
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
+        case entries.SNAPSHOT:
+            return f"{entry['rows']:,} rows of {entry['dataset']}, taken at {entry['taken_at']}; {entry['digest']}"
         case entries.GONE:
             return str(entry.get("detail", ""))
         case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:
