@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -16,9 +18,11 @@ from commands import umbel
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets
+from . import datasets, handover
+from .cohort import run_study
+from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub import person
-from .place import Ending, result_in
+from .place import CODE, Ending, result_in
 from .pods import HubWithPods, installed_hub
 from .table import OFFER, POLICY, SILOS, Journey, Object, through
 from .travel import travel
@@ -57,6 +61,18 @@ def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("four_silos")
+def test_an_analysis_is_tried_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
+    manifest = Journey("analysis", "pods", "plain", "tried").uninterrupted(SILOS)
+    datasets.write(hub.data, SILOS)
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    operator = hub.node.kubectl("get", "deployments", "-n", "umbel-system", "-o", "json")
+    (image,) = set(re.findall(r"[\w.:/-]+/umbel-analysis@sha256:\w+", operator))
+    where = ("--kubeconfig", hub.node.kubeconfig, "--namespace", "east")
+    umbel("agent", "try", tmp_path / "job.yaml", f"--image={image}", f"--out={tmp_path}/alone.html", *where)
+    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
+
+
+@pytest.mark.usefixtures("four_silos")
 def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     manifest = Journey("client", "pods", "plain", "tried").uninterrupted(SILOS)
     datasets.write(hub.data, SILOS)
@@ -71,6 +87,38 @@ def test_a_trial_in_a_pod(hub: HubWithPods, tmp_path: Path) -> None:
     umbel(*model, "--remove")
     assert not hub.node.kubectl("get", "pods,networkpolicies", "-n", "east", "-l", "umbel.dev/trial", "-o", "name")
     assert "the whole training, alone" in umbel("agent", "audit", *where)
+
+
+def test_a_study_on_cohorts_from_databases(hub: HubWithPods, tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        hospitals = [stack.enter_context(hospital_in_pods(hub, number)) for number in (1, 2, 3)]
+        hub.await_silos()
+        check_by_helm(hub, hospitals[0])
+        run_study(hub, hospitals, partial(add_image, hub), tmp_path)
+
+
+@pytest.mark.frameworks
+@pytest.mark.usefixtures("four_silos")
+def test_a_fine_tuning_hands_over_its_model_and_its_predictions(hub: HubWithPods, tmp_path: Path) -> None:
+    job = shutil.copytree(CODE, tmp_path / "handover")
+    handover.download_base(job / "base")
+    manifest = handover.make_manifest("base")
+    for silo in manifest["spec"]["silos"]:
+        silo["resources"] = {"requests": {"memory": "1Gi"}, "limits": {"memory": "3Gi"}}
+    (job / "job.yaml").write_text(yaml.safe_dump(manifest))
+    (job / "requirements.txt").write_text("torch\ntransformers\naccelerate\npeft\n")
+    manifest["spec"]["app"]["image"] = hub.build(job)
+
+    def delete_pod(silo: str) -> None:
+        hub.node.kubectl("delete", "pods", "-n", silo, "-l", "umbel.dev/job=handover", "--grace-period=1")
+
+    def ask_agent(*words: str) -> str:
+        return umbel("agent", *words, "--kubeconfig", hub.node.kubeconfig, "--namespace", handover.RESTARTED)
+
+    handover.train_with_restart(hub, manifest, delete_pod)
+    hub.as_author("model", "get", hub.name, "-o", tmp_path / "model.safetensors")
+    umbel("export", job, "--model", tmp_path / "model.safetensors", "-o", tmp_path / "served")
+    handover.check_handover(tmp_path / "served", tmp_path / "model.record.json", ask_agent)
 
 
 @pytest.mark.frameworks

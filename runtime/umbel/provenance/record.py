@@ -21,6 +21,7 @@ _SILO_MAY_KNOW = (
     "madeBy",
     "releases",
     "image",
+    "code",
     "outcome",
     "round",
     "privacy",
@@ -65,6 +66,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         "madeBy": origin.made_by,
         "releases": origin.releases,
         "image": _describe_image(origin),
+        "code": origin.code,
         "outcome": origin.outcome or None,
         "round": round,
         "rounds": {
@@ -124,6 +126,8 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
         yield f"the history lacks {round - len(committed):,} of the {round:,} rounds"
     if origin.lost_rounds:
         yield f"a restore has lost the epochs of {origin.lost_rounds:,} of the rounds"
+    if origin.examples_changed:
+        yield "a silo's number of examples has changed during the job"
     if origin.script_resumed:
         yield "a script has resumed from a checkpoint"
     elif "script" in spec["app"] and origin.outcome != "Complete":

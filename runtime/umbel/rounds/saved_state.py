@@ -14,6 +14,7 @@ from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attendance import MissedRounds
 from umbel.rounds.comparison import SiloSet
+from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
@@ -35,6 +36,10 @@ SAME_CLOSING = (
     "that Umbel was given, as by load_state_dict, and not into a new one"
 )
 NOT_CLOSED = "the closing round was left out, since too few scripts left their loops together"
+# These follow the number of such silos.
+_NO_BEST = "had lost the best weights in a restart, or had missed their round"
+CLOSED_WITHOUT = f"{_NO_BEST}; the job's model is the best one of the other silos"
+BEST_LOST = f"{_NO_BEST}, so the job's model is the last one; spec.model.keep lets the server keep the best"
 # Said only at the end, and of no silo by name, since nobody may learn what a silo did in a particular round.
 RESUMED = "at least one silo has resumed its script from a checkpoint, which changes nothing if its `keep` is complete"
 _RESUMED_IN_0_5 = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
@@ -42,7 +47,8 @@ CONTINUED = (
     "the scripts have gone on with the earlier job's optimizers and schedules, which keep their settings, such as a "
     "learning rate, whatever this job's arguments say"
 )
-WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, NOT_CLOSED, SAME_CLOSING, RESUMED, _RESUMED_IN_0_5)
+_OF_CLOSING = (NOT_CLOSED, SAME_CLOSING, CLOSED_WITHOUT, BEST_LOST)
+WARNINGS = (UNCHANGED, SOME_ENDED, TOO_FEW, UNFINISHED, *_OF_CLOSING, RESUMED, _RESUMED_IN_0_5)
 
 
 @dataclass(slots=True)
@@ -67,6 +73,7 @@ class SavedState:
     closing_asked: bool = False  # a script has sent an update after its loop
     closing_round: int = 0  # the one whose updates are such; it may still await its commit
     closed_unchanged: bool = False  # the closing round has not changed the model
+    without_best: int = 0  # silos whose closing updates did not have the best weights
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
@@ -76,6 +83,7 @@ class SavedState:
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     initial: InitialEvaluation | None = None
+    examples: SavedExamples = field(default_factory=SavedExamples)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
     edits: dict[str, tuple[float, float]] = field(default_factory=dict)  # name: (in the manifest, edited)
     outcome: str = ""
@@ -140,6 +148,7 @@ class SavedState:
             **({"lost_rounds": self.lost_rounds} if self.lost_rounds else {}),
             **({"closing_round": self.closing_round} if self.closing_asked else {}),
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
+            **({"without_best": self.without_best} if self.without_best else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             **({"initial": asdict(self.initial)} if self.initial else {}),
@@ -148,6 +157,7 @@ class SavedState:
             "absences": asdict(self.absences),
             "round_seconds": list(self.pace.durations),
             "returns": self.returns.to_json(),
+            **({"data_sizes": list(self.examples)} if self.examples.size else {}),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
             "edits": {name: list(pair) for name, pair in self.edits.items()},
@@ -167,6 +177,7 @@ class SavedState:
             closing_asked="closing_round" in data,
             closing_round=data.get("closing_round", 0),
             closed_unchanged=data.get("closed_unchanged", False),
+            without_best=data.get("without_best", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),
@@ -176,6 +187,7 @@ class SavedState:
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             initial=InitialEvaluation(**data["initial"]) if "initial" in data else None,
+            examples=SavedExamples(*data.get("data_sizes", ())),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},
             edits={name: (pair[0], pair[1]) for name, pair in data["edits"].items()},
         )

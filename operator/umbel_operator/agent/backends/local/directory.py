@@ -13,6 +13,7 @@
     token           of the start that is wanted
     tls/            key, certificate, CAs, and the terms of a job that has any
     state/          private parameters, and in the end the final model
+    snapshot/       the rows of the dataset's query, if it is a database
     report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     tmp/            /tmp and the home directory of a client in a container
     container.json  what its container on this machine is started with, as long as that may exist
@@ -37,6 +38,8 @@ from umbel.errors import UmbelError
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.federatedclient import JobReference
 from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY
+from umbel_operator.agent.snapshots.on_disk import observe_snapshot
+from umbel_operator.agent.snapshots.state import SnapshotState
 
 OWNER = "owner.json"
 ATTEMPT = "attempt.json"
@@ -81,6 +84,7 @@ class ClientFolder:
     state_id: str = ""
     sent_so_far: str = ""  # the client's message about the rounds in which it has sent an update
     gave_up: str = ""  # its message about why it cannot take part
+    snapshot: SnapshotState | None = None
 
     @property
     def secrets(self) -> bool:
@@ -129,18 +133,18 @@ class StateDirectory:
     def all(self) -> list[ClientFolder]:
         """Returns the content of all folders. Folders that are incomplete are left out. One that cannot be read has a
         fault and hides no other. Raises OSError if the folders cannot be listed."""
-        found = [self._look(path) for path in sorted(self._clients.iterdir())]
-        there = [kept for kept in found if kept is not None]
-        self._seen = {kept.folder: kept for kept in there}
-        return there
+        contents = [self._look(path) for path in sorted(self._clients.iterdir())]
+        complete = [content for content in contents if content is not None]
+        self._seen = {content.folder: content for content in complete}
+        return complete
 
     def of(self, client: str) -> tuple[ClientFolder, ...]:
         """Returns the content of this client's folders. Raises OSError, also if one of them cannot be read."""
-        found = tuple(kept for kept in self.all() if kept.owner.client == client)
-        for kept in found:
-            if kept.fault is not None:
-                raise kept.fault
-        return found
+        contents = tuple(content for content in self.all() if content.owner.client == client)
+        for content in contents:
+            if content.fault is not None:
+                raise content.fault
+        return contents
 
     def running_trials(self) -> list[str]:
         """Returns their names. Raises OSError."""
@@ -265,13 +269,14 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     report = next((text for text in reports if text is not None), None)
     begun = _read_number(folder / BEGUN)
     no_gpu = os.path.lexists(folder / STATE / GPU_MISSING)
-    found = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
+    content = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
     return replace(
-        found,
+        content,
         privacy=_read_text(tls / PRIVACY) or "",
         state_id=(_read_report(folder / STATE_ID) or "")[:16],
         sent_so_far=_read_report(folder / STATE / SO_FAR) or "",
         gave_up=_read_report(folder / STATE / failure.FILE) or "",
+        snapshot=observe_snapshot(folder),
     )
 
 
