@@ -169,6 +169,16 @@ def test_a_machine_that_does_not_fit_gets_one_message(machine, tmp_path: Path, t
     content["terms"]["version"] = "9.0"
     (tmp_path / "newer").write_text(json.dumps(content))
     assert "the run has Umbel 9.0" in refusal(tmp_path / "newer", copy)
+
+    # An upgrade of both machines keeps the bundle.
+    content["terms"]["version"] = "0.5.0"
+    bundle.write_text(json.dumps(content))
+    next(first.folder.glob("run/**/silo-3.terms.json")).write_text(json.dumps(content["terms"]))
+    first.start("run --resume run")
+    first.until_said("waiting for")
+    first.stop()
+    assert json.loads((first.folder / "run/silo-3.bundle").read_text())["authority"] == content["authority"]
+
     append(job / "train.py", "print('changed')\n")
     assert "train.py differs" in refusal(bundle, job)
 
