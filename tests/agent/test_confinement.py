@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +24,7 @@ from unit.operator.agent.silo import client, site_file
 
 from umbel_operator.agent.backends.container import runner
 from umbel_operator.agent.backends.container.describe import describe_container
-from umbel_operator.agent.backends.container.spec import NOT_STARTED, SPEC
+from umbel_operator.agent.backends.container.spec import NOT_STARTED, RELAY, SPEC, Route
 from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.confinement.probe_result import ProbeResult, collect_from_slurm
 from umbel_operator.agent.federatedclient import ServerAddress
@@ -31,6 +33,11 @@ from umbel_operator.agent.settings.site import load
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.timeout(1200)]  # the first test waits for the image
 
 PROXY = "http://nurse:made-up-password@127.0.0.1:9"  # nothing connects to it
+GREET = """
+import socket, ssl, sys
+connection = socket.create_connection(sys.argv[1].removeprefix("--server=").split(":"))
+ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname="the.server")
+"""
 DELETE = "import os; os.system('env; cat /proc/1/environ'); os.unlink('/data/a share/scan')"
 
 
@@ -93,12 +100,14 @@ class Site:
     def check(self, *options: str) -> subprocess.CompletedProcess[str]:
         return self.run([str(UMBEL), "agent", "check", f"--site={self.folder}/site.yaml", *options])
 
-    def run_job(self, code: str, image: str = "") -> subprocess.CompletedProcess[str]:
+    def run_job(self, code: str, image: str = "", route: Route | None = None) -> subprocess.CompletedProcess[str]:
         folder = self.state_dir / "clients/job"
         folder.mkdir(parents=True, exist_ok=True)
         request = client(app={"image": image or self.engine.image, "client": "a:b"})
-        spec = describe_container(request, load(self.folder / "site.yaml"), folder, ["python3", "-c", code])
-        (folder / SPEC).write_text(spec.text())
+        spec = describe_container(
+            request, load(self.folder / "site.yaml"), folder, ["python3", "-c", code, f"--server={RELAY}"]
+        )
+        (folder / SPEC).write_text(replace(spec, route=route).text())
         return self.run(runner.command(folder))
 
     def verdicts(self) -> dict[str, str]:
@@ -238,3 +247,13 @@ def test_an_engines_error_has_a_remedy(site: Site, container: dict[str, Any], re
     check = site.check()
     assert (check.returncode, check.stdout.count(remedy)) == (1, 1)
     assert "program: good" not in check.stdout
+
+
+@only_rootless
+def test_a_probed_job_reaches_its_server(site: Site) -> None:
+    with ThreadPoolExecutor() as pool, socket.create_server(("127.0.0.1", 0)) as server:
+        job = pool.submit(site.run_job, GREET, route=Route(*server.getsockname(), "the.server"))
+        server.settimeout(240)
+        with server.accept()[0] as connection:
+            assert b"the.server" in connection.recv(4096)
+        assert "ssl.SSL" in job.result().stderr, "the end of the connection has reached it too"

@@ -17,10 +17,10 @@ from umbel_operator.agent.approvals.store import FolderStore
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.container.engine import EngineError
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
-from umbel_operator.agent.settings.site import load
+from umbel_operator.agent.settings.site import BackendName, load
 from umbel_operator.agent.upkeep import uninstall
 from umbel_operator.agent.upkeep.installed_service import remove_service, service_files
-from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, AgentState, find_agent
+from umbel_operator.cli.at_silo.agent_state import BACKEND, SITE, STATE_DIR, AgentState, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
@@ -40,6 +40,7 @@ NAMESPACE = click.option(
 
 @click.command("uninstall")
 @SITE
+@BACKEND
 @STATE_DIR
 @click.option(
     "--deployment", default="", metavar="NAME", help="In a cluster: the agent's Deployment, which is stopped."
@@ -58,6 +59,7 @@ NAMESPACE = click.option(
 @NAMESPACE
 def uninstall_command(
     site_file: Path | None,
+    backend: BackendName | None,
     state_dir: Path | None,
     deployment: str,
     pods: str,
@@ -73,8 +75,8 @@ def uninstall_command(
     In a cluster, it stops the agent first, and the chart runs it before it is uninstalled. Elsewhere, it stops and
     removes the agent's service, and lists what stays. If systemd does not run the agent, stop it first.
     """
-    if not (deployment and pods):
-        state = AgentState.of(site_file, None, state_dir, kubeconfig, namespace, context)
+    if not (deployment and pods) or backend not in (None, "kubernetes"):
+        state = AgentState.of(site_file, backend, state_dir, kubeconfig, namespace, context)
         if state.backend == "kubernetes":
             raise CliError(f"{'--pods' if deployment else '--deployment'}: is missing; an agent in a cluster needs it")
         of_clusters = {"--deployment": deployment, "--pods": pods, "--hub-secret": hub_secret, "--release": release}
