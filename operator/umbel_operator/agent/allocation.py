@@ -74,8 +74,8 @@ def pod_resources(client: FederatedClient, pods: Pods) -> dict[str, dict[str, st
 
 def over_in_pod(client: FederatedClient, pods: Pods) -> str | None:
     """Returns the first resource of which the pod would get more than the site's ceiling; None if there is none."""
-    found = sorted(pod_resources(client, pods)["limits"].items())
-    return next((name for name, n in found if name in pods.ceilings and parse(n) > parse(pods.ceilings[name])), None)
+    amounts = sorted(pod_resources(client, pods)["limits"].items())
+    return next((name for name, n in amounts if name in pods.ceilings and parse(n) > parse(pods.ceilings[name])), None)
 
 
 def _times(quantity: str, factor: int) -> str:
@@ -93,8 +93,10 @@ def over_in_all(client: FederatedClient, pods: Pods) -> str | None:
     gpus = totals.pop(GPU)
     limited = [name for name in pods.ceilings if WHOLE_GPU.fullmatch(name)]
     named = [name for name in limited if _whole(limits.get(name))]
-    found = sorted((totals | dict.fromkeys(named or limited, gpus)).items())
-    return next((name for name, amount in found if name in pods.ceilings and amount > parse(pods.ceilings[name])), None)
+    amounts = sorted((totals | dict.fromkeys(named or limited, gpus)).items())
+    return next(
+        (name for name, amount in amounts if name in pods.ceilings and amount > parse(pods.ceilings[name])), None
+    )
 
 
 def _whole(quantity: str | None) -> int:

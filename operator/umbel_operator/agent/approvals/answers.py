@@ -43,12 +43,12 @@ def answers_text(answers: Answers) -> str:
 def read_answers(text: str) -> dict[str, ApprovalAnswer]:
     """Raises ValueError. Answers that cannot be read approve nothing."""
     try:
-        found = {str(name): ApprovalAnswer(**entry) for name, entry in json.loads(text or "{}").items()}
+        answers = {str(name): ApprovalAnswer(**entry) for name, entry in json.loads(text or "{}").items()}
     except (TypeError, AttributeError, RecursionError) as error:
         raise ValueError(str(error)) from None
-    if any(answer.verdict not in ("Approved", "Denied") for answer in found.values()):
+    if any(answer.verdict not in ("Approved", "Denied") for answer in answers.values()):
         raise ValueError("a verdict is Approved or Denied")
-    return found
+    return answers
 
 
 def approval_state(request: ApprovalRequest, answers: Answers) -> Literal["Approved", "Denied", "Changed", "Waiting"]:
@@ -67,4 +67,4 @@ def answered(
 ) -> dict[str, ApprovalAnswer]:
     """Adds an answer and drops those whose requests are gone. Raises KeyError if there is no such request."""
     answer = ApprovalAnswer(requests[name].fingerprint, verdict, by, at, note)
-    return {**{known: given for known, given in answers.items() if known in requests}, name: answer}
+    return {**{known: earlier for known, earlier in answers.items() if known in requests}, name: answer}

@@ -112,16 +112,16 @@ class ApprovalQueue:
                 self._tried.set()
             await asyncio.sleep(pauses.next())
 
-    def _use_documents(self, found: Documents) -> None:
+    def _use_documents(self, documents: Documents) -> None:
         if not self._read:
-            self._adopt_requests(found.requests)
+            self._adopt_requests(documents.requests)
         try:
-            self.answers = read_answers(found.answers)
+            self.answers = read_answers(documents.answers)
         except ValueError as error:
             logs.error("the answers of the administrator cannot be read: nothing is approved", error=str(error))
             self.answers = {}
         try:
-            self.series = read_series(found.series)
+            self.series = read_series(documents.series)
         except ValueError as error:
             logs.error("the series of the administrator cannot be read, and approve nothing", error=str(error))
             self.series = []

@@ -73,9 +73,9 @@ class ApprovalRequest:
     def amounts(self) -> str:
         """Describes the requested resources for people."""
         limits, least = (dict(self.resources.get(group) or {}) for group in ("limits", "requests"))
-        found = [f"{name} {value}" for name, value in sorted(limits.items())]
-        found += [f"at least {name} {value}" for name, value in sorted(least.items()) if limits.get(name) != value]
-        return ", ".join(found) or "the site's defaults"
+        amounts = [f"{name} {value}" for name, value in sorted(limits.items())]
+        amounts += [f"at least {name} {value}" for name, value in sorted(least.items()) if limits.get(name) != value]
+        return ", ".join(amounts) or "the site's defaults"
 
 
 def request_of(client: FederatedClient) -> ApprovalRequest:
@@ -139,7 +139,7 @@ def requests_text(requests: Mapping[str, ApprovalRequest]) -> str:
 def read_requests(text: str) -> dict[str, ApprovalRequest]:
     """Raises ValueError if an agent of another version wrote the text."""
     try:
-        found = [ApprovalRequest(**entry) for entry in json.loads(text or "[]")]
+        requests = [ApprovalRequest(**entry) for entry in json.loads(text or "[]")]
     except (TypeError, RecursionError) as error:
         raise ValueError(str(error)) from None
-    return {request.name: request for request in found}
+    return {request.name: request for request in requests}

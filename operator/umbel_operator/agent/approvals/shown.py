@@ -38,7 +38,7 @@ class ShownRequests:
 
     def _fingerprints(self) -> Mapping[str, object]:
         try:
-            found = json.loads(self._path.read_text())
+            stored = json.loads(self._path.read_text())
         except (OSError, ValueError, RecursionError):
             return {}
-        return found if isinstance(found, dict) else {}
+        return stored if isinstance(stored, dict) else {}

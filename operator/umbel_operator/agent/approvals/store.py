@@ -145,8 +145,8 @@ class ConfigMapStore:
         return Documents(*(await self._documents()).values())
 
     async def _documents(self) -> dict[str, str]:
-        found = await _texts(self._api, self._namespace, self._silo)
-        return {name: found.get(self._name(name), found.get(self._shared(name), "")) for name in DOCUMENTS}
+        texts = await _texts(self._api, self._namespace, self._silo)
+        return {name: texts.get(self._name(name), texts.get(self._shared(name), "")) for name in DOCUMENTS}
 
     async def write_requests(self, text: str) -> None:
         try:
@@ -202,8 +202,8 @@ class ConfigMapStore:
 async def stores_of(api: kube.Kube, namespace: str, silo: str) -> list[ConfigMapStore]:
     """Returns the store of each agent of the silo. There are several if the silo belongs to several hubs."""
     beginning = _name(REQUESTS, silo) + "."
-    found = await _texts(api, namespace, silo)
-    agents = sorted(name.removeprefix(beginning) for name in found if name.startswith(beginning))
+    texts = await _texts(api, namespace, silo)
+    agents = sorted(name.removeprefix(beginning) for name in texts if name.startswith(beginning))
     return [ConfigMapStore(api, namespace, silo, agent) for agent in agents or [""]]
 
 

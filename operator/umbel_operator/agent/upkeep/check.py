@@ -83,39 +83,39 @@ async def route(agent: CheckedAgent) -> list[Look]:
     """Checks the steps from the silo to the hub, as far as they work. Raises ApiError for the silo's own cluster."""
     password_guard.install(agent.store.proxy_notes())
     async with contextlib.AsyncExitStack() as stack:
-        held = stack.enter_context(contextlib.closing(HubCredentials(agent.given_file)))
-        looks, entrance = await _access(agent, held)
+        hub_credentials = stack.enter_context(contextlib.closing(HubCredentials(agent.given_file)))
+        looks, entrance = await _access(agent, hub_credentials)
         if failed(looks):
             if agent.has_run and entrance is not None:
                 looks.append(("the agent", NOT_REACHED))
             return looks
         if entrance is not None:
-            held.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, lambda: entrance))
-        return looks + await _at_hub(agent, held)
+            hub_credentials.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, lambda: entrance))
+        return looks + await _at_hub(agent, hub_credentials)
 
 
-async def _access(agent: CheckedAgent, held: HubCredentials) -> tuple[list[Look], dial.Entrance | None]:
-    """Puts the silo's kubeconfig into ``held``. Returns the steps that it has checked, and the entrance if any."""
+async def _access(agent: CheckedAgent, hub_credentials: HubCredentials) -> tuple[list[Look], dial.Entrance | None]:
+    """Puts the silo's kubeconfig into ``hub_credentials``. Returns the checked steps, and the entrance if any."""
     if agent.given_file is not None or agent.given_secret:
         for secret in (agent.given_secret, agent.secret):
             if agent.cluster is not None and secret:
-                await credentials.fetch(agent.cluster, agent.namespace, secret, held)
+                await credentials.fetch(agent.cluster, agent.namespace, secret, hub_credentials)
         return _site_file(agent.site, None), None
     try:
-        kept = await agent.store.load()
+        membership = await agent.store.load()
     except (kube.ApiError, AccessError, JoinError) as error:
         return [("joining", str(error))], None
-    if kept is None:
+    if membership is None:
         return [("joining", NOT_JOINED)], None
-    if kept.silo != agent.site.silo:
-        return [("joining", f"{agent.store.where} is of silo {kept.silo}; give that silo's site file")], None
-    entrance = kept.entrance()
+    if membership.silo != agent.site.silo:
+        return [("joining", f"{agent.store.where} is of silo {membership.silo}; give that silo's site file")], None
+    entrance = membership.entrance()
     looks = _site_file(agent.site, entrance)
     if entrance is not None:
         looks += await connection(entrance)
-    if not kept.joined:
+    if not membership.joined:
         return [*looks, ("joining", NOT_JOINED)], entrance
-    held.adopt(kept.kubeconfig)
+    hub_credentials.adopt(membership.kubeconfig)
     if not failed(looks):
         looks.append(("joining", ""))
     return looks, entrance
@@ -143,11 +143,11 @@ async def connection(entrance: dial.Entrance) -> list[Look]:
     return [*((step, "") for step in passed), last]
 
 
-async def _at_hub(agent: CheckedAgent, held: HubCredentials) -> list[Look]:
+async def _at_hub(agent: CheckedAgent, hub_credentials: HubCredentials) -> list[Look]:
     """Makes the first call of an agent, and asks for the real agent's heartbeat."""
     try:
-        reach = held.read()
-        api = held.client()
+        reach = hub_credentials.read()
+        api = hub_credentials.client()
     except AccessError as error:
         return [("the hub", str(error))]
     try:
@@ -224,12 +224,12 @@ async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncItera
     for name, claim in ((name, claim) for name, dataset in site.datasets.items() for claim in dataset.claims):
         look = f"the volume of dataset {name}"
         try:
-            found = await silo.get(kube.PVC, claim, namespace)
+            stored_claim = await silo.get(kube.PVC, claim, namespace)
         except (kube.ApiError, AccessError) as error:
             yield look, str(error)
             continue
-        phase = ((found or {}).get("status") or {}).get("phase")
-        if found is None:
+        phase = ((stored_claim or {}).get("status") or {}).get("phase")
+        if stored_claim is None:
             yield look, f"there is no PersistentVolumeClaim {claim} in namespace {namespace}"
         elif phase == "Lost":
             yield look, f"PersistentVolumeClaim {claim} has lost its volume"

@@ -40,8 +40,8 @@ async def place_fault(silo: kube.Kube, namespace: str, deployment: str, site: Si
     owners = await _owners(silo, namespace, deployment, hub_secret)
     others = owners - {site.silo}
     if others:
-        found = f"at {silo.access.server}, the agent in {namespace} is of silo {min(others)}, not of {site.silo}"
-        return f"{found}; give the right --context and --namespace"
+        fault = f"at {silo.access.server}, the agent in {namespace} is of silo {min(others)}, not of {site.silo}"
+        return f"{fault}; give the right --context and --namespace"
     if site.silo in owners or await silo.labels(kube.DEPLOYMENT, deployment, namespace) is not None:
         return ""
     for kind in (kube.SECRET, kube.CONFIG_MAP):
@@ -56,10 +56,10 @@ async def place_fault(silo: kube.Kube, namespace: str, deployment: str, site: Si
 async def _owners(silo: kube.Kube, namespace: str, deployment: str, hub_secret: str) -> set[str]:
     """Returns the silos that the chart's site file and the membership name. Objects are called alike in most silos."""
     owners = set()
-    for found in await silo.list(kube.CONFIG_MAP, namespace):
-        if found["metadata"]["name"] == deployment:
+    for config_map in await silo.list(kube.CONFIG_MAP, namespace):
+        if config_map["metadata"]["name"] == deployment:
             with contextlib.suppress(KeyError, TypeError, yaml.YAMLError):
-                owners.add(yaml.safe_load(found["data"]["site.yaml"])["silo"])
+                owners.add(yaml.safe_load(config_map["data"]["site.yaml"])["silo"])
     with contextlib.suppress(JoinError):
         membership = await SecretStore(silo, namespace, hub_secret).load() if hub_secret else None
         if membership is not None:

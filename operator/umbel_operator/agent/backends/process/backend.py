@@ -53,8 +53,8 @@ class ProcessBackend:
             await asyncio.to_thread(self._carry_out, action)
 
     async def known(self) -> set[str]:
-        found = await asyncio.to_thread(self._all_folders)
-        return {kept.owner.client for kept in found if not kept.owner.retained}
+        folders = await asyncio.to_thread(self._all_folders)
+        return {content.owner.client for content in folders if not content.owner.retained}
 
     async def count_trials(self) -> int:
         with translated():
@@ -63,7 +63,7 @@ class ProcessBackend:
     async def watch(self, changed: Callable[[str], None]) -> None:
         before: dict[str, object] = {}
         while True:
-            now = await asyncio.to_thread(self._client_signs)
+            now = await asyncio.to_thread(self._client_fingerprints)
             for name in now.keys() | before.keys():
                 if now.get(name) != before.get(name):
                     changed(name)
@@ -85,14 +85,14 @@ class ProcessBackend:
         with translated():
             return self._directory.all()
 
-    def _client_signs(self) -> dict[str, object]:
+    def _client_fingerprints(self) -> dict[str, object]:
         """Returns a fingerprint of each client's state, which changes whenever something happens to the client."""
         self._children = [child for child in self._children if child.poll() is None]
-        found: dict[str, object] = {}
-        for kept in self._all_folders():
-            bound_log(kept.folder / LOG)
-            found[kept.owner.client] = (found.get(kept.owner.client), _sign(kept))
-        return found
+        fingerprints: dict[str, object] = {}
+        for content in self._all_folders():
+            bound_log(content.folder / LOG)
+            fingerprints[content.owner.client] = (fingerprints.get(content.owner.client), _fingerprint(content))
+        return fingerprints
 
     def _carry_out(self, action: object) -> None:
         with translated():
@@ -129,10 +129,10 @@ def _remove_container(folder: Path) -> None:
         raise BackendError(ENGINE_UNUSABLE, "the silo's container engine does not answer", temporary=True) from None
 
 
-def _sign(kept: ClientFolder) -> object:
+def _fingerprint(content: ClientFolder) -> object:
     """Returns the fingerprint of one client. If its folder cannot be read, the client's next reconcile reports that."""
     try:
-        alive = launcher.is_running(kept.folder, kept.start.token) if kept.start is not None else None
+        alive = launcher.is_running(content.folder, content.start.token) if content.start is not None else None
     except OSError:
         return None
-    return kept.fault is None, kept.report, kept.start, kept.state_id, alive
+    return content.fault is None, content.report, content.start, content.state_id, alive

@@ -113,17 +113,17 @@ def stop(folder: Path, token: str) -> None:
     data, to finish its work."""
     leader = _leader(folder, token)
     members = _members(leader, folder, token) if leader is not None else []
-    clients = {found.pid for found in members if _is_client(found.pid, token)}
-    first = [found for found in members if found.pid in clients and found.parent not in clients]
-    for found in first or [found for found in members if leader is not None and found.parent == leader.pid]:
-        process_table.send_signal(found, signal.SIGTERM)
+    clients = {process.pid for process in members if _is_client(process.pid, token)}
+    outermost = [process for process in members if process.pid in clients and process.parent not in clients]
+    for process in outermost or [process for process in members if leader is not None and process.parent == leader.pid]:
+        process_table.send_signal(process, signal.SIGTERM)
 
 
 def kill(folder: Path, token: str) -> None:
     """Kills all processes of the session."""
     leader = _leader(folder, token)
-    for found in _members(leader, folder, token) if leader is not None else ():
-        process_table.send_signal(found, signal.SIGKILL)
+    for process in _members(leader, folder, token) if leader is not None else ():
+        process_table.send_signal(process, signal.SIGKILL)
 
 
 def marker(token: str) -> str:
@@ -139,10 +139,10 @@ def _is_client(pid: int, token: str) -> bool:
 
 def _members(leader: ProcessEntry, folder: Path, token: str) -> list[ProcessEntry]:
     """Returns the processes of the session. Once its leader is dead, another session may have the same number."""
-    found = process_table.session_of(leader)
+    session = process_table.session_of(leader)
     if process_table.is_alive(leader):
-        return found
-    return [process for process in found if process_table.is_marked(process.pid, f"{ATTEMPT}={token}", folder)]
+        return session
+    return [process for process in session if process_table.is_marked(process.pid, f"{ATTEMPT}={token}", folder)]
 
 
 def _leader(folder: Path, token: str) -> ProcessEntry | None:
@@ -151,10 +151,10 @@ def _leader(folder: Path, token: str) -> ProcessEntry | None:
     try:
         boot, _, stat = (folder / PID).read_text().partition("\n")
     except FileNotFoundError:
-        carries = (
-            found for found in process_table.all_processes() if marker(token) in process_table.command(found.pid)
+        marked = (
+            process for process in process_table.all_processes() if marker(token) in process_table.command(process.pid)
         )
-        return next((found for found in carries if found.session == found.pid), None)
+        return next((process for process in marked if process.session == process.pid), None)
     return process_table.parse(stat) if boot == process_table.boot() else None
 
 

@@ -119,7 +119,7 @@ class ProcessClient(FolderClient):
         client = self._client
         site = self._site
         command = self._command_digest(own, server)
-        as_what = client_command.start_digest(command, client, site)
+        digest = client_command.start_digest(command, client, site)
         start = own.start
         if start is not None and (
             start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
@@ -128,7 +128,7 @@ class ProcessClient(FolderClient):
                 return
             start = None
         if start is None:
-            self._start(own, ClientStart(self._token(1), 1, self._now, server, as_what), draft)
+            self._start(own, ClientStart(self._token(1), 1, self._now, server, digest), draft)
             return
         state = self._state(own)
         if state.leader:
@@ -143,7 +143,7 @@ class ProcessClient(FolderClient):
             return
         number = start.number + 1
         code = state.exit.code if state.exit else None
-        following = ClientStart(self._token(number), number, self._now, server, as_what, due.failures, code)
+        following = ClientStart(self._token(number), number, self._now, server, digest, due.failures, code)
         self._start(own, following, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
@@ -175,25 +175,25 @@ class ProcessClient(FolderClient):
             return not_ready(*CONTAINER_FAULTS[code])
         return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _end_diagnosis(code)
 
-    def _alive(self, kept: ClientFolder) -> bool:
-        return self._state(kept).alive
+    def _alive(self, content: ClientFolder) -> bool:
+        return self._state(content).alive
 
-    def _state(self, kept: ClientFolder) -> ProcessState:
-        return self._states.get(kept.folder, ProcessState())
+    def _state(self, content: ClientFolder) -> ProcessState:
+        return self._states.get(content.folder, ProcessState())
 
-    def _end(self, kept: ClientFolder, draft: Draft) -> bool:
-        start = kept.start
+    def _end(self, content: ClientFolder, draft: Draft) -> bool:
+        start = content.start
         if start is None:
             return True
-        if not self._alive(kept):
-            draft.actions.append(RecordStart(kept.folder, None))
+        if not self._alive(content):
+            draft.actions.append(RecordStart(content.folder, None))
             return True
         grace = self._process.grace_seconds
         if start.stopping is None:
-            draft.actions.append(RecordStart(kept.folder, replace(start, stopping=self._now)))
-            draft.actions.append(SignalProcess(kept.folder, start.token, signal.SIGTERM))
+            draft.actions.append(RecordStart(content.folder, replace(start, stopping=self._now)))
+            draft.actions.append(SignalProcess(content.folder, start.token, signal.SIGTERM))
         elif not self._now - start.stopping < grace:
-            draft.actions.append(SignalProcess(kept.folder, start.token, signal.SIGKILL))
+            draft.actions.append(SignalProcess(content.folder, start.token, signal.SIGKILL))
         draft.look_again(STOP_LOOK_SECONDS)
         return False
 
@@ -241,8 +241,8 @@ class ProcessClient(FolderClient):
         return [*client_command.python(process.python or ""), *words]
 
     def _environment(self, own: Mapping[str, str]) -> dict[str, str]:
-        given = {**self._process.environment, **client_variables.earlier_state(self._client, self.earlier_state)}
-        return client_command.environment(self._client, self._site, given, own)
+        variables = {**self._process.environment, **client_variables.earlier_state(self._client, self.earlier_state)}
+        return client_command.environment(self._client, self._site, variables, own)
 
 
 def _end_diagnosis(code: int | None) -> Diagnosis:

@@ -41,10 +41,10 @@ def parse(stat: str) -> ProcessEntry | None:
 def entry(pid: int) -> ProcessEntry | None:
     """Returns None if there is no such process, or if it is a zombie."""
     try:
-        found = parse((PROC / str(pid) / "stat").read_text())
+        process = parse((PROC / str(pid) / "stat").read_text())
     except (OSError, UnicodeDecodeError):
         return None
-    return found if found is not None and found.state not in DEAD else None
+    return process if process is not None and process.state not in DEAD else None
 
 
 def command(pid: int) -> list[str]:
@@ -57,9 +57,9 @@ def command(pid: int) -> list[str]:
 def all_processes() -> Iterator[ProcessEntry]:
     for path in PROC.iterdir():
         if path.name.isdigit():
-            found = entry(int(path.name))
-            if found is not None:
-                yield found
+            process = entry(int(path.name))
+            if process is not None:
+                yield process
 
 
 def boot() -> str:
@@ -67,9 +67,9 @@ def boot() -> str:
     return (PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 
-def is_alive(found: ProcessEntry) -> bool:
-    now = entry(found.pid)
-    return now is not None and now.start == found.start
+def is_alive(process: ProcessEntry) -> bool:
+    now = entry(process.pid)
+    return now is not None and now.start == process.start
 
 
 def session_of(leader: ProcessEntry) -> list[ProcessEntry]:
@@ -79,7 +79,7 @@ def session_of(leader: ProcessEntry) -> list[ProcessEntry]:
     now = entry(leader.pid)
     if now is not None and now.start != leader.start:
         return []
-    return [found for found in all_processes() if found.session == leader.pid and found.start >= leader.start]
+    return [process for process in all_processes() if process.session == leader.pid and process.start >= leader.start]
 
 
 def is_marked(pid: int, variable: str, folder: Path) -> bool:
@@ -91,25 +91,25 @@ def is_marked(pid: int, variable: str, folder: Path) -> bool:
         return False
 
 
-def send_signal(found: ProcessEntry, number: signal.Signals) -> None:
+def send_signal(process: ProcessEntry, number: signal.Signals) -> None:
     """Sends a signal to this process, and not to a later one with the same number."""
     with contextlib.suppress(ProcessLookupError):
-        if not _sent_by_descriptor(found, number) and is_alive(found):
-            os.kill(found.pid, number)
+        if not _sent_by_descriptor(process, number) and is_alive(process):
+            os.kill(process.pid, number)
 
 
-def _sent_by_descriptor(found: ProcessEntry, number: signal.Signals) -> bool:
+def _sent_by_descriptor(process: ProcessEntry, number: signal.Signals) -> bool:
     """Returns False where a process has no descriptor. Raises ProcessLookupError."""
     if sys.platform != "linux":
         return False
     try:
-        handle = os.pidfd_open(found.pid)
+        handle = os.pidfd_open(process.pid)
     except ProcessLookupError:
         raise
     except (OSError, AttributeError):  # before Linux 5.3, or with a Python from conda, which lacks the function
         return False
     try:
-        if is_alive(found):
+        if is_alive(process):
             signal.pidfd_send_signal(handle, number)
     finally:
         os.close(handle)

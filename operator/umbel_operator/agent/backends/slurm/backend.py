@@ -86,8 +86,8 @@ class SlurmBackend:
                     await asyncio.to_thread(self._carry_out, action)
 
     async def known(self) -> set[str]:
-        found = await asyncio.to_thread(self._all_folders)
-        return {kept.owner.client for kept in found if not kept.owner.retained}
+        folders = await asyncio.to_thread(self._all_folders)
+        return {content.owner.client for content in folders if not content.owner.retained}
 
     async def count_trials(self) -> int:
         with translated():
@@ -97,7 +97,7 @@ class SlurmBackend:
         before: dict[str, object] = {}
         while True:
             try:
-                now = await self._client_signs()
+                now = await self._client_fingerprints()
             except BackendError:
                 now = before  # without an answer nothing is known to have changed; the workers report the error
             for name in now.keys() | before.keys():
@@ -110,7 +110,7 @@ class SlurmBackend:
 
     async def _jobs(self, folders: tuple[ClientFolder, ...]) -> SlurmJobs:
         async with self._lock:
-            starts = [kept.start for kept in folders if kept.start is not None]
+            starts = [content.start for content in folders if content.start is not None]
             unsure = any(not start.job and not start.refused for start in starts)
             queue = await self._listed(fresh=unsure)
             listed = {job.id for job in queue}
@@ -130,13 +130,13 @@ class SlurmBackend:
     async def _listed(self, *, fresh: bool = False) -> Sequence[BatchJob]:
         """Logs a fault once, not at every look."""
         try:
-            found = await self._queue.jobs(fresh=fresh)
+            jobs = await self._queue.jobs(fresh=fresh)
         except (Unavailable, Rejected) as error:
             known = self._fault
             self._fault = str(error)
             raise _unreachable(error, log=known != self._fault) from None
         self._fault = ""
-        return found
+        return jobs
 
     async def _submit(self, action: SubmitJob) -> None:
         """Records the start before it submits the job. An agent that dies in between knows which job to look for."""
@@ -172,26 +172,26 @@ class SlurmBackend:
                 raise _unreachable(error) from None
         logs.info("a client is told to end" if signal else "cancelled a job", name=job)
 
-    async def _client_signs(self) -> dict[str, object]:
+    async def _client_fingerprints(self) -> dict[str, object]:
         """Returns a fingerprint of each client's state, which changes whenever something happens to the client."""
         folders = await asyncio.to_thread(self._all_folders)
-        if not any(kept.start for kept in folders):
-            return {kept.owner.client: kept.report for kept in folders}
+        if not any(content.start for content in folders):
+            return {content.owner.client: content.report for content in folders}
         async with self._lock:
             queue = await self._listed()
         mark = SlurmJobs(mark=self._mark)
-        found: dict[str, object] = {}
-        for kept in folders:
-            comment = mark.comment(kept.folder)
+        fingerprints: dict[str, object] = {}
+        for content in folders:
+            comment = mark.comment(content.folder)
             seen = [(job.id, job.state, job.reason, job.restarts) for job in queue if job.comment == comment]
-            found[kept.owner.client] = (
-                found.get(kept.owner.client),
-                kept.fault is None,
-                kept.report,
-                kept.state_id,
+            fingerprints[content.owner.client] = (
+                fingerprints.get(content.owner.client),
+                content.fault is None,
+                content.report,
+                content.state_id,
                 seen,
             )
-        return found
+        return fingerprints
 
     # ---- called in threads
 
@@ -201,12 +201,12 @@ class SlurmBackend:
 
     def _all_folders(self) -> list[ClientFolder]:
         with translated():
-            found = self._directory.all()
-            for kept in found:
-                bound_log(kept.folder / LOG)
-                for message in collect_from_slurm(kept.folder):
-                    logs.warning("a client's container is not as promised", client=kept.owner.client, error=message)
-            return found
+            folders = self._directory.all()
+            for content in folders:
+                bound_log(content.folder / LOG)
+                for message in collect_from_slurm(content.folder):
+                    logs.warning("a client's container is not as promised", client=content.owner.client, error=message)
+            return folders
 
     def _carry_out(self, action: object) -> None:
         with translated():

@@ -36,11 +36,11 @@ def enter(prefixes: Sequence[str]) -> str:
 
 
 def container_environment(
-    environment: Mapping[str, str], given: Mapping[str, str], prefixes: Sequence[str]
+    environment: Mapping[str, str], site_variables: Mapping[str, str], prefixes: Sequence[str]
 ) -> dict[str, str]:
     """Adds copies of the variables with the container's prefixes. PATH, HOME and LANG describe the host, so they are
-    copied only if the site file sets them (``given``)."""
-    host = {"PATH", "HOME", "LANG"} - given.keys()
+    copied only if the site file sets them (``site_variables``)."""
+    host = {"PATH", "HOME", "LANG"} - site_variables.keys()
     inside = {name: value for name, value in environment.items() if name not in host}
     return {**environment, **{f"{prefix}{name}": value for prefix in prefixes for name, value in inside.items()}}
 

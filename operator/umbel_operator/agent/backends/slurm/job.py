@@ -120,8 +120,8 @@ class SlurmJob:
             steps.append(("clearing Apptainer's mounts", f"unset {' '.join(unwanted)}"))
         steps += [(f"slurm.setup[{n}]", f"eval {shlex.quote(line)}") for n, line in enumerate(self.slurm.setup)]
         for field, command in steps:
-            said = shlex.quote(f"umbel: {field} has failed; correct the site file")
-            yield f"{command} || {{ echo {said} >&2; exit {exit_codes.MISCONFIGURED}; }}"
+            message = shlex.quote(f"umbel: {field} has failed; correct the site file")
+            yield f"{command} || {{ echo {message} >&2; exit {exit_codes.MISCONFIGURED}; }}"
         if self.slurm.container is not None and not self.first:
             yield f"mkdir -p {shlex.quote(str(self.folder / TMP))}"
 
@@ -130,13 +130,19 @@ class SlurmJob:
         return ["srun", "--export=ALL", f"--ntasks={wanted.tasks}", f"--cpus-per-task={wanted.cpus_per_task}"]
 
     def _environment(self) -> dict[str, str]:
-        given = {**self.slurm.environment, **self.site.datasets[self.client.dataset].env}
-        given |= client_variables.earlier_state(self.client, self.earlier_state)
+        site_variables = {**self.slurm.environment, **self.site.datasets[self.client.dataset].env}
+        site_variables |= client_variables.earlier_state(self.client, self.earlier_state)
         if not self.first:
-            given = client_variables.gpu(self.client, self.site) | container.workdir_source(self.slurm) | given
-            given |= client_variables.compare_code(self.site) | client_variables.table(self.client, self.site)
-        plain = client_command.environment(self.client, self.site, given, self.environment)
-        return plain if self.slurm.container is None else container.container_environment(plain, given, self._prefixes)
+            site_variables = (
+                client_variables.gpu(self.client, self.site) | container.workdir_source(self.slurm) | site_variables
+            )
+            site_variables |= client_variables.compare_code(self.site) | client_variables.table(self.client, self.site)
+        plain = client_command.environment(self.client, self.site, site_variables, self.environment)
+        return (
+            plain
+            if self.slurm.container is None
+            else container.container_environment(plain, site_variables, self._prefixes)
+        )
 
     def _client_arguments(self, token: str) -> list[str]:
         slurm = self.slurm

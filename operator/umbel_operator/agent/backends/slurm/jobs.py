@@ -48,9 +48,9 @@ class SlurmJobs:
         even if the accounting shows it as running, because a controller that crashed did not report the end."""
         wanted = job_name(silo, start.token)
         known = (*self.queue, *(job for job in self.history.values() if job_status(job).phase is JobPhase.ENDED))
-        found = [job for job in known if job.name == wanted]
+        named = [job for job in known if job.name == wanted]
         # In a federation of clusters, several may list the job. Those that do not run it say REVOKED.
-        return min(found, key=lambda job: job.state == REVOKED, default=None)
+        return min(named, key=lambda job: job.state == REVOKED, default=None)
 
     def others(self, folder: Path, silo: str, tokens: Iterable[str]) -> list[BatchJob]:
         """Returns the client's jobs that belong to none of these starts."""

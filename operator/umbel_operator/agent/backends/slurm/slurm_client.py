@@ -134,22 +134,22 @@ class SlurmClient(FolderClient):
         job = self._job(start)
         if job is None and not start.job:
             return not_ready(SUBMITTING, "the site's scheduler has not confirmed the job yet")
-        found = self._status(job)
-        if found.phase is JobPhase.QUEUED and job is not None:
-            return self._queued(start, job, found)
-        if found.phase is JobPhase.ENDED:
-            return self._ended(job, found)
-        if found.reason == RUNNING:
+        status = self._status(job)
+        if status.phase is JobPhase.QUEUED and job is not None:
+            return self._queued(start, job, status)
+        if status.phase is JobPhase.ENDED:
+            return self._ended(job, status)
+        if status.reason == RUNNING:
             return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
-        return not_ready(found.reason, found.message)
+        return not_ready(status.reason, status.message)
 
     # ---- pieces
 
-    def _ended(self, job: BatchJob | None, found: JobStatus) -> Diagnosis:
-        words = f"{found.message}; it is submitted again"
-        if found.reason == "OutOfMemory" or (found.reason == "Killed" and job and job.signal == signal.SIGKILL):
-            return failed(found.reason, words, MEMORY)
-        return (self._gave_up() if found.reason == "Refused" else None) or not_ready(found.reason, words)
+    def _ended(self, job: BatchJob | None, status: JobStatus) -> Diagnosis:
+        words = f"{status.message}; it is submitted again"
+        if status.reason == "OutOfMemory" or (status.reason == "Killed" and job and job.signal == signal.SIGKILL):
+            return failed(status.reason, words, MEMORY)
+        return (self._gave_up() if status.reason == "Refused" else None) or not_ready(status.reason, words)
 
     def _continue(self, own: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft) -> None:
         """Continues with a start that is still wanted. Behind an outlet, the server's address may change without a
@@ -169,21 +169,21 @@ class SlurmClient(FolderClient):
         if job is not None and start.job != job.id:
             start = replace(start, job=job.id)
             draft.actions.append(RecordStart(own.folder, start))
-        found = self._status(job)
-        if job is not None and found.hopeless:
-            given_up = replace(start, started=self._now, refused=found.reason, words=found.message)
+        status = self._status(job)
+        if job is not None and status.hopeless:
+            given_up = replace(start, started=self._now, refused=status.reason, words=status.message)
             draft.actions.append(RecordStart(own.folder, given_up))
             draft.actions.append(CancelJob(job.id))
             draft.look_again(REFUSED_SECONDS)
-        elif found.phase is JobPhase.ENDED:
-            again = self._next_start(start, job, found)
+        elif status.phase is JobPhase.ENDED:
+            again = self._next_start(start, job, status)
             self._submit_at(again.at, own, request, draft, start, again.failures)
 
-    def _next_start(self, start: ClientStart, job: BatchJob | None, found: JobStatus) -> restarts.Restart:
+    def _next_start(self, start: ClientStart, job: BatchJob | None, status: JobStatus) -> restarts.Restart:
         if job is None:  # the queue may have been read wrongly, so it is read again first
             return restarts.next_start(start, None, start.started + UNSEEN_SECONDS)
         ended = job.ended if job.ended is not None else self._now
-        if found.reason in INNOCENT:
+        if status.reason in INNOCENT:
             return restarts.Restart(ended, start.failures)
         lived = replace(start, started=job.started) if job.started is not None else start
         return restarts.next_start(lived, None, ended)
@@ -227,50 +227,50 @@ class SlurmClient(FolderClient):
         """Explains the job of a start that is still wanted."""
         return unasked_status(job, self._slurm.term_seconds) if job is not None else lost()
 
-    def _queued(self, start: ClientStart, job: BatchJob, found: JobStatus) -> Diagnosis:
+    def _queued(self, start: ClientStart, job: BatchJob, status: JobStatus) -> Diagnosis:
         since = job.submitted if job.submitted is not None else start.started
         left = since + self._slurm.pending_timeout_seconds - self._now
         if left > 0:
-            return not_ready(found.reason, found.message, left)
+            return not_ready(status.reason, status.message, left)
         hours = self._slurm.pending_timeout_seconds / 3600
-        return not_ready(PENDING_TIMEOUT, f"{found.message}, for more than {hours:g} hours")
+        return not_ready(PENDING_TIMEOUT, f"{status.message}, for more than {hours:g} hours")
 
     def _job(self, start: ClientStart) -> BatchJob | None:
         return self._jobs.find(start, self._site.silo)
 
-    def _alive(self, kept: ClientFolder) -> bool:
+    def _alive(self, content: ClientFolder) -> bool:
         """Whether the client has a job that has not ended. A job that was submitted and not seen yet may exist."""
-        start = kept.start
+        start = content.start
         if start is None:
-            return bool(self._jobs.others(kept.folder, self._site.silo, ()))
+            return bool(self._jobs.others(content.folder, self._site.silo, ()))
         job = self._job(start)
         if job is not None:
             return job_status(job).phase is not JobPhase.ENDED
         unseen = not start.job and not start.refused and self._now - start.started < UNSEEN_SECONDS
-        return unseen or bool(self._jobs.others(kept.folder, self._site.silo, ()))
+        return unseen or bool(self._jobs.others(content.folder, self._site.silo, ()))
 
-    def _end(self, kept: ClientFolder, draft: Draft) -> bool:
-        start = kept.start
-        self._cancel_others(kept, draft)
-        self._record_first_start(kept, draft)  # otherwise the first start would be lost with the record
+    def _end(self, content: ClientFolder, draft: Draft) -> bool:
+        start = content.start
+        self._cancel_others(content, draft)
+        self._record_first_start(content, draft)  # otherwise the first start would be lost with the record
         if start is None:
-            return not self._alive(kept)
-        if not self._alive(kept):
-            draft.actions.append(RecordStart(kept.folder, None))
+            return not self._alive(content)
+        if not self._alive(content):
+            draft.actions.append(RecordStart(content.folder, None))
             return True
         draft.look_again(LOOK_SECONDS)
         stopping = start if start.stopping is not None else replace(start, stopping=self._now)
         job = self._job(start)
         if job is not None and self._may_send(stopping, job):
             if start.stopping is None:
-                draft.actions.append(RecordStart(kept.folder, stopping))
+                draft.actions.append(RecordStart(content.folder, stopping))
             # The signal is repeated, because a step that was just starting did not get it.
             if self._seconds_stopping(stopping) % CANCEL_SECONDS < LOOK_SECONDS:
                 draft.actions.append(CancelJob(job.id, TERM))
             return False
         again = start.cancelled is None or self._now - start.cancelled > CANCEL_SECONDS
         if again:
-            draft.actions.append(RecordStart(kept.folder, replace(stopping, cancelled=self._now)))
+            draft.actions.append(RecordStart(content.folder, replace(stopping, cancelled=self._now)))
         if job is not None and (again or not start.job):
             draft.actions.append(CancelJob(job.id))
         return False
@@ -284,10 +284,10 @@ class SlurmClient(FolderClient):
     def _seconds_stopping(self, stopping: ClientStart) -> float:
         return self._now - (stopping.stopping or self._now)
 
-    def _cancel_others(self, kept: ClientFolder, draft: Draft) -> None:
+    def _cancel_others(self, content: ClientFolder, draft: Draft) -> None:
         """Cancels jobs of submissions that seemed to have failed."""
-        tokens = (kept.start.token,) if kept.start is not None else ()
-        others = self._jobs.others(kept.folder, self._site.silo, tokens)
+        tokens = (content.start.token,) if content.start is not None else ()
+        others = self._jobs.others(content.folder, self._site.silo, tokens)
         draft.actions += [CancelJob(job.id) for job in others]
         if others:
             draft.look_again(LOOK_SECONDS)
