@@ -31,6 +31,7 @@ READ = (
     "history",
     "initial",
     "curve",
+    "gains",
     "metrics",
     "model",
     "output",
