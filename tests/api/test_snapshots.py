@@ -14,15 +14,20 @@ from typing import Any
 import pytest
 from umbel_cluster import charts, postgres
 from umbel_cluster.api import Api
-from unit.operator.agent.silo import NAME, site_file
+from unit.operator.agent.silo import NAME, client, site_file
 from unit.operator.agent.snapshots.silo_with_database import ENDS, SiloWithDatabase
 
+from umbel.common.trial_messages import TrialRequest
 from umbel_operator import kube, names
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.audit.store import RecordFolder
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.policy import ALLOWED
 from umbel_operator.agent.snapshots import on_demand, pod_objects, state
-from umbel_operator.agent.upkeep import uninstall
+from umbel_operator.agent.trials.in_pod import trial_pod
+from umbel_operator.agent.trials.trial import Trial
+from umbel_operator.agent.upkeep import stopping, uninstall
 
 from .hub import until
 
@@ -144,12 +149,31 @@ async def test_a_query_ends_with_a_denial_and_with_the_agent(namespace: Namespac
     await silo.until(namespace.is_empty)
     silo.decision = ALLOWED
     await silo.until(namespace.new_pods)
+    await stopping.stop_pods(namespace.agent, namespace.name, namespace.site, [request_of(client())], float("inf"))
+    until(namespace.is_empty, "the end of the query without an agent")
+    await silo.until(namespace.new_pods)
     labels = {on_demand.ON_DEMAND_IN: "hospital-a"}
     of_killed_trial = pod_objects.PodObjects("trial-1-snapshot", namespace.name, labels, namespace.site, "named")
     await namespace.agent.create(of_killed_trial.network_policy())
     await namespace.agent.create(of_killed_trial.claim())
     await uninstall.remove_clients(namespace.agent, namespace.name, namespace.site, "hub", float("inf"), print)
     until(namespace.is_empty, "the end of the snapshots")
+
+
+async def test_a_trial_has_a_claim_of_its_own(
+    namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("UMBEL_AGENT_IMAGE", json.dumps({"name": IMAGE, "pullPolicy": "Never", "pullSecrets": []}))
+    trial = Trial(client(), namespace.site, TrialRequest({}, "hospital-a", False), print, print)
+    node = asyncio.create_task(asyncio.to_thread(namespace.run_pod))
+    async with on_demand.on_snapshot(trial, (namespace.agent, namespace.name), RecordFolder(tmp_path)) as with_data:
+        await node
+        (claim,) = namespace.objects(kube.PVC)
+        pod = json.dumps(trial_pod(with_data, namespace.name, None))
+        assert claim["metadata"]["name"] in pod
+        assert "omop" not in pod
+        assert not await namespace.silo.backend.known(), "the agent would remove it as an orphan"
+    until(namespace.is_empty, "the end of the snapshot")
 
 
 async def test_check_and_an_agent_without_its_image(namespace: Namespace, monkeypatch: pytest.MonkeyPatch) -> None:

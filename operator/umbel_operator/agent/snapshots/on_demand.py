@@ -1,4 +1,4 @@
-"""Runs a dataset's query while the administrator waits: for a trial, and for `umbel agent check`."""
+"""Snapshots in the administrator's commands: `try` and `check` take one, `deny` and `uninstall` remove it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,7 +17,9 @@ from umbel_operator import kube
 from umbel_operator.agent.audit import entries, writer
 from umbel_operator.agent.audit.store import RecordStore
 from umbel_operator.agent.backends.kubernetes.backend import find_agent_image
+from umbel_operator.agent.backends.kubernetes.client_snapshot import SNAPSHOT_OF
 from umbel_operator.agent.backends.kubernetes.manifests import TRIAL
+from umbel_operator.agent.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import ADD_LOCATION
 from umbel_operator.agent.snapshots import on_disk, pod_objects
@@ -95,6 +97,13 @@ async def remove_abandoned_snapshots(api: kube.Kube, namespace: str, silo: str) 
         for pod in await api.list(kube.POD, namespace, selector=f"{TRIAL}={name.removesuffix(SUFFIX)}"):
             await api.delete(kube.POD, pod["metadata"]["name"], namespace)
         await _delete_objects(api, namespace, name)
+
+
+async def remove_snapshots_of(api: kube.Kube, namespace: str, silo: str, job_uids: Collection[str]) -> None:
+    """Also stops a query that still runs, and needs no agent. Raises ApiError or AccessError."""
+    for claim in await api.list(kube.PVC, namespace, selector=f"{SILO}={silo},{SNAPSHOT_OF}"):
+        if claim["metadata"]["labels"].get(JOB_UID) in job_uids:
+            await _delete_objects(api, namespace, claim["metadata"]["name"])
 
 
 def _columns_in_file(table: TableSettings) -> list[str]:

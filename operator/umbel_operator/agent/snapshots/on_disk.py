@@ -21,6 +21,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
+from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots import messages, state
 from umbel_operator.agent.snapshots.messages import Snapshot, SnapshotFault, SnapshotRequest
 from umbel_operator.agent.snapshots.state import SnapshotState
@@ -54,6 +55,18 @@ def start_snapshot(parent: Path, dataset: str, request: SnapshotRequest, earlier
             start_new_session=True,
         )
     threading.Thread(target=process.wait, daemon=True).start()  # so that it does not stay a zombie
+
+
+def with_empty_snapshot(site: SiteFile, dataset: str, parent: Path) -> SiteFile:
+    """Puts an empty file where a job would have its snapshot, so that its mount can be probed without a query."""
+    database = state.database_of(site, dataset)
+    if database is None:
+        return site
+    path = parent / FOLDER / f"{messages.STEM}.{database.format}"
+    path.parent.mkdir(mode=0o700)
+    path.touch()
+    path.chmod(0o644)
+    return state.with_snapshot(site, dataset, Snapshot(path.name, "", 0, "", ""), path=str(path))
 
 
 def observe_snapshot(parent: Path) -> SnapshotState | None:

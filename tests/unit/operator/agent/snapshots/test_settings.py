@@ -15,7 +15,9 @@ from unit.operator.agent.snapshots.querying import sqlite_with
 from umbel.cli.main import run
 from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
 from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.backends.container.describe import describe_container
 from umbel_operator.agent.settings.site import SiteError, check_backend
+from umbel_operator.agent.snapshots.on_disk import with_empty_snapshot
 
 DATABASE = {"url": "postgresql://research@db:5432/omop", "query": "SELECT 1", "egress": [{"cidr": "10.0.0.7/32"}]}
 PLAIN = {"python": sys.executable}
@@ -54,6 +56,12 @@ def test_a_mistake_is_named_without_the_password(fields: dict[str, Any], message
 def test_what_would_be_ignored_is_refused(fields: dict[str, Any], message: str) -> None:
     with pytest.raises(SiteError, match=message):
         check_backend(site_file(datasets={"named": {"database": DATABASE, **fields}}, process=PLAIN), "process")
+
+
+def test_a_probe_gets_the_mount_of_a_snapshot(tmp_path: Path) -> None:
+    site = with_empty_snapshot(site_file(datasets={"named": dataset("cohort")}, process=CONTAINED), "named", tmp_path)
+    (mount,) = (mount for mount in describe_container(client(), site, tmp_path, ()).mounts if mount.target == "/data")
+    assert (Path(mount.source).read_text(), mount.read_only) == ("", True)
 
 
 def test_check_compares_a_few_rows_with_the_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
