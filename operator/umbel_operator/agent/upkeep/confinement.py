@@ -18,6 +18,7 @@ from umbel_operator.agent.backends.local.directory import write
 from umbel_operator.agent.confinement.probe_result import FOLDER, ProbeResult
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
+from umbel_operator.agent.snapshots.on_disk import with_empty_snapshot
 from umbel_operator.quantity import parse
 
 NO_DATASET = ""
@@ -63,6 +64,7 @@ def probe_container(site: SiteFile, state_dir: Path, image: str, dataset: str, g
         parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix="check-", dir=state_dir.absolute() / FOLDER))
     try:
+        site = with_empty_snapshot(site, dataset, folder)
         write(folder / SPEC, describe_container(client_of(request, site.silo), site, folder, command=()).text())
         runner = Runner(folder, parent=None)
         runner.run()

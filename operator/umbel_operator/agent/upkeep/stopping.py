@@ -26,6 +26,7 @@ from umbel_operator.agent.backends.selection import local_backend
 from umbel_operator.agent.federatedclient import CLIENT, JOB_UID, SILO
 from umbel_operator.agent.reconcile import plan_stop
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots.on_demand import remove_snapshots_of
 
 LOOK_SECONDS = 0.5
 SLURM_SECONDS = 2.5  # looks that are closer together would repeat a signal more often
@@ -97,6 +98,8 @@ async def stop_pods(
         await asyncio.gather(watching, return_exceptions=True)
 
     # Keys and snapshots go too. Without the rights for that, the agent removes them.
+    with contextlib.suppress(kube.ApiError):
+        await remove_snapshots_of(api, namespace, site.silo, uids)
     with contextlib.suppress(BackendError):
         await _take_step(KubernetesBackend(api, namespace, site.silo), site, rounds_sent)
         if any(rounds_sent.values()):
