@@ -37,7 +37,7 @@ from umbel_operator.agent.reconcile import (
     reconcile,
 )
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.snapshots.messages import Outcome, Snapshot
+from umbel_operator.agent.snapshots.messages import Outcome, TakenSnapshot
 from umbel_operator.agent.snapshots.state import AGENT_RUN
 from umbel_operator.agent.time_limit import EarlierDeadline
 from umbel_operator.conditions import Condition, find, merge
@@ -259,7 +259,7 @@ class Worker:
             return  # it is about to be tried again
         outcome = self._logged_outcome = state.outcome
         where = {"client": self.name, "name": f"datasets.{client.dataset}.database"}
-        if isinstance(outcome, Snapshot):
+        if isinstance(outcome, TakenSnapshot):
             logs.info(f"the snapshot has {outcome.rows:,} rows", **where)
             if self._context.record is not None:
                 self._context.record.note(entries.snapshot_taken(client, outcome))

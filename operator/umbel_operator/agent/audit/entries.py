@@ -19,7 +19,7 @@ from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.snapshots.messages import Snapshot
+from umbel_operator.agent.snapshots.messages import TakenSnapshot
 
 ALLOWED = "allowed"
 REFUSED = "refused"
@@ -73,7 +73,7 @@ def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool, shar
     return {**entry, "local_code": list(site.local_code)} if site.local_code else entry
 
 
-def snapshot_taken(client: FederatedClient, snapshot: Snapshot) -> Entry:
+def snapshot_taken(client: FederatedClient, snapshot: TakenSnapshot) -> Entry:
     """Notes the rows that a job or a trial gets from a database, before its code runs."""
     job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "uid": client.job.uid}
     return {"audit": SNAPSHOT, **job, "dataset": client.dataset, **asdict(snapshot)}

@@ -36,7 +36,7 @@ class SnapshotRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class TakenSnapshot:
     """A complete snapshot. ``digest`` covers the columns' names, and the values in their order. ``taken_at``: when its
     query began."""
 
@@ -55,7 +55,7 @@ class SnapshotFault:
     is_temporary: bool = False
 
 
-Outcome = Snapshot | SnapshotFault
+Outcome = TakenSnapshot | SnapshotFault
 INTERRUPTED = SnapshotFault("the process that ran the query was ended", is_temporary=True)
 
 
@@ -75,7 +75,7 @@ def decode_outcome(text: str) -> Outcome | None:
     """Returns None if the program has not answered."""
     try:
         fields = json.loads(text)
-        return Snapshot(**fields) if "digest" in fields else SnapshotFault(**fields)
+        return TakenSnapshot(**fields) if "digest" in fields else SnapshotFault(**fields)
     except (ValueError, TypeError):
         return None
 

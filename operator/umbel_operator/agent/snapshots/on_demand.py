@@ -23,7 +23,7 @@ from umbel_operator.agent.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import ADD_LOCATION
 from umbel_operator.agent.snapshots import on_disk, pod_objects
-from umbel_operator.agent.snapshots.messages import INTERRUPTED, Outcome, Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import INTERRUPTED, Outcome, SnapshotFault, SnapshotRequest, TakenSnapshot
 from umbel_operator.agent.snapshots.state import database_of, request_for, with_snapshot
 from umbel_operator.agent.trials.trial import Trial
 
@@ -53,7 +53,7 @@ async def on_snapshot(trial: Trial, place: Path | Namespace, record: RecordStore
     else:
         query = _query_in_pod(place, name, trial.site, client.dataset, request, trial.tell)
     async with query as outcome:
-        if not isinstance(outcome, Snapshot):
+        if not isinstance(outcome, TakenSnapshot):
             raise CliError(f"datasets.{client.dataset}.database: {outcome.message}")
         await writer.append(record, [entries.snapshot_taken(client, outcome)])
         trial.tell(f"the snapshot has {outcome.rows:,} rows, and the digest {outcome.digest}")

@@ -23,7 +23,7 @@ from typing import IO
 
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots import messages, state
-from umbel_operator.agent.snapshots.messages import Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import SnapshotFault, SnapshotRequest, TakenSnapshot
 from umbel_operator.agent.snapshots.state import SnapshotState
 
 FOLDER = "snapshot"
@@ -66,7 +66,7 @@ def with_empty_snapshot(site: SiteFile, dataset: str, parent: Path) -> SiteFile:
     path.parent.mkdir(mode=0o700)
     path.touch()
     path.chmod(0o644)
-    return state.with_snapshot(site, dataset, Snapshot(path.name, "", 0, "", ""), path=str(path))
+    return state.with_snapshot(site, dataset, TakenSnapshot(path.name, "", 0, "", ""), path=str(path))
 
 
 def observe_snapshot(parent: Path) -> SnapshotState | None:
@@ -100,7 +100,7 @@ def _read_outcome(folder: Path) -> messages.Outcome:
         outcome = messages.decode_outcome((folder / OUTCOME).read_text("utf-8", "replace"))
     except FileNotFoundError:
         outcome = None
-    if isinstance(outcome, Snapshot) and not (folder / outcome.file).exists():
+    if isinstance(outcome, TakenSnapshot) and not (folder / outcome.file).exists():
         return SnapshotFault("the snapshot's file was removed", is_temporary=True)
     return outcome or messages.INTERRUPTED
 

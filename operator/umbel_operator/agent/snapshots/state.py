@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from umbel.provenance.data_digest import SNAPSHOT_VARIABLE
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import Database
-from umbel_operator.agent.snapshots.messages import Outcome, Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import Outcome, SnapshotFault, SnapshotRequest, TakenSnapshot
 
 LOOK_SECONDS = 2.0
 RETRY_SECONDS = 15.0
@@ -31,8 +31,8 @@ class SnapshotState:
     waits_for_node: bool = False
 
     @property
-    def snapshot(self) -> Snapshot | None:
-        return self.outcome if isinstance(self.outcome, Snapshot) else None
+    def snapshot(self) -> TakenSnapshot | None:
+        return self.outcome if isinstance(self.outcome, TakenSnapshot) else None
 
     @property
     def fault(self) -> SnapshotFault | None:
@@ -58,7 +58,7 @@ def request_for(database: Database) -> SnapshotRequest:
     return SnapshotRequest(database.url, database.query, database.format, database.timeout_seconds, password_file)
 
 
-def with_snapshot(site: SiteFile, dataset: str, snapshot: Snapshot, **location: str) -> SiteFile:
+def with_snapshot(site: SiteFile, dataset: str, snapshot: TakenSnapshot, **location: str) -> SiteFile:
     """Returns the site file in which the dataset is the snapshot's file, so that nothing which starts a job's code
     knows of the database. ``location``: its `path`, or its `volume_claim` and `sub_path`."""
     settings = site.datasets[dataset]

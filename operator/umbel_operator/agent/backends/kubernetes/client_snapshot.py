@@ -52,7 +52,7 @@ class ClientSnapshot:
     def state(self) -> SnapshotState:
         """A snapshot counts only once it is noted on its claim."""
         dataset = self._wanted.dataset
-        if isinstance(self._noted, messages.Snapshot):
+        if isinstance(self._noted, messages.TakenSnapshot):
             return SnapshotState(dataset, outcome=self._noted)
         if self._image is None:
             return SnapshotState(dataset, state.AGENT_RUN, outcome=pod_objects.NO_IMAGE)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from umbel.common import files
 from umbel.tables.columns import key
-from umbel_operator.agent.snapshots.messages import STEM, Snapshot, SnapshotError, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import STEM, SnapshotError, SnapshotRequest, TakenSnapshot
 from umbel_operator.agent.snapshots.query.connection import read_only_connection
 from umbel_operator.agent.snapshots.query.parquet_sink import ParquetSink
 from umbel_operator.agent.snapshots.query.postgres_rows import PostgresRows
@@ -19,7 +19,9 @@ BLOCK_BYTES = 8 << 20
 COPY_DRIVER = "psycopg"
 
 
-def export_rows(request: SnapshotRequest, password: str | None, cancellations: list[Callable[[], None]]) -> Snapshot:
+def export_rows(
+    request: SnapshotRequest, password: str | None, cancellations: list[Callable[[], None]]
+) -> TakenSnapshot:
     """Returns once the whole file is on disk. Raises SnapshotError or OSError."""
     taken_at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     path = Path(f"{STEM}.{request.format}")
@@ -37,7 +39,9 @@ def export_rows(request: SnapshotRequest, password: str | None, cancellations: l
         raise SnapshotError("the query returns no rows; correct it, or fill its tables")
     files.sync(path)
     files.sync(path.parent)
-    return Snapshot(path.name, f"sha256:{digest}", count, taken_at, hashlib.sha256(request.query.encode()).hexdigest())
+    return TakenSnapshot(
+        path.name, f"sha256:{digest}", count, taken_at, hashlib.sha256(request.query.encode()).hexdigest()
+    )
 
 
 def _check_names(names: Sequence[str], expected: Sequence[str]) -> None:

@@ -19,7 +19,13 @@ from pathlib import Path
 
 from umbel.common import exit_codes, files
 from umbel_operator.agent.snapshots import messages
-from umbel_operator.agent.snapshots.messages import Outcome, Snapshot, SnapshotError, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import (
+    Outcome,
+    SnapshotError,
+    SnapshotFault,
+    SnapshotRequest,
+    TakenSnapshot,
+)
 
 LOOK_SECONDS = 0.1
 MESSAGE_CHARACTERS = 900  # a pod's last message has at most 4,096 bytes
@@ -81,7 +87,7 @@ def main() -> int:
     _remove_rows()  # those of an attempt that was killed
     threading.Thread(target=lambda: outcomes.put(take_snapshot(request, cancellations)), daemon=True).start()
     outcome = _wait_for_outcome(request, outcomes)
-    if not isinstance(outcome, Snapshot):
+    if not isinstance(outcome, TakenSnapshot):
         for cancel in cancellations:
             with contextlib.suppress(Exception):
                 cancel()
@@ -89,7 +95,7 @@ def main() -> int:
     with files.synced(Path(request.outcome_file)) as file:
         file.write(messages.encode_outcome(outcome).encode())
     files.sync(Path())
-    return exit_codes.DONE if isinstance(outcome, Snapshot) else exit_codes.FAILED
+    return exit_codes.DONE if isinstance(outcome, TakenSnapshot) else exit_codes.FAILED
 
 
 if __name__ == "__main__":
