@@ -21,8 +21,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
+from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots import messages, state
-from umbel_operator.agent.snapshots.messages import Snapshot, SnapshotFault, SnapshotRequest
+from umbel_operator.agent.snapshots.messages import SnapshotFault, SnapshotRequest, TakenSnapshot
 from umbel_operator.agent.snapshots.state import SnapshotState
 
 FOLDER = "snapshot"
@@ -56,6 +57,18 @@ def start_snapshot(parent: Path, dataset: str, request: SnapshotRequest, earlier
     threading.Thread(target=process.wait, daemon=True).start()  # so that it does not stay a zombie
 
 
+def with_empty_snapshot(site: SiteFile, dataset: str, parent: Path) -> SiteFile:
+    """Puts an empty file where a job would have its snapshot, so that its mount can be probed without a query."""
+    database = state.database_of(site, dataset)
+    if database is None:
+        return site
+    path = parent / FOLDER / f"{messages.STEM}.{database.format}"
+    path.parent.mkdir(mode=0o700)
+    path.touch()
+    path.chmod(0o644)
+    return state.with_snapshot(site, dataset, TakenSnapshot(path.name, "", 0, "", ""), path=str(path))
+
+
 def observe_snapshot(parent: Path) -> SnapshotState | None:
     """Returns None if there is nothing of a snapshot."""
     folder = parent / FOLDER
@@ -87,7 +100,7 @@ def _read_outcome(folder: Path) -> messages.Outcome:
         outcome = messages.decode_outcome((folder / OUTCOME).read_text("utf-8", "replace"))
     except FileNotFoundError:
         outcome = None
-    if isinstance(outcome, Snapshot) and not (folder / outcome.file).exists():
+    if isinstance(outcome, TakenSnapshot) and not (folder / outcome.file).exists():
         return SnapshotFault("the snapshot's file was removed", is_temporary=True)
     return outcome or messages.INTERRUPTED
 
