@@ -134,7 +134,8 @@ def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) 
     assert any(last_silo in warning for warning in found.warnings) == journey.lacks_a_silo
     late = [warning for warning in found.warnings if "lacked a late silo" in warning]
     assert bool(late) == (journey.event == "slow-validation")
-    assert any("lacked a silo" in warning for warning in found.warnings) == journey.lacks_a_silo
+    lacks_updates = journey.lacks_a_silo and journey.job != "study"  # whose last silo only evaluates
+    assert any("lacked a silo" in warning for warning in found.warnings) == lacks_updates
     if journey.place != "simulate":
         assert _without_exceptions(
             [warning for warning in found.warnings if warning not in late]
@@ -143,4 +144,6 @@ def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) 
 
 def _without_exceptions(warnings: list[str]) -> list[str]:
     """A site decides whether it tells the type and the place of an exception. Only on a hub is the remedy to ask it."""
+    # A continued job counts only its own rounds, and the simulation beside it has them all.
+    warnings = [re.sub(r"^(\d+) of (the last )?\1 rounds? lacked", "all rounds lacked", text) for text in warnings]
     return [re.sub(r" \(.*?\)", "", warning).partition(";")[0] for warning in warnings]

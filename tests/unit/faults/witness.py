@@ -148,7 +148,10 @@ class Witness:
         self._since = now if self._since is None else self._since
         rounds, evaluation = self._job.spec.rounds, self._job.spec.evaluation
         grace = rounds.grace_seconds or 0.0
-        bound = gather_seconds(self._job.spec) + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
+        gathering = gather_seconds(self._job.spec)
+        if rounds.gather_seconds is None:  # an absent silo is waited for up to one timeout
+            gathering = max(gathering, rounds.timeout_seconds)
+        bound = gathering + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
         if self._job.spec.privacy.secure_aggregation:
             bound += SUM_STEPS * patience_seconds(
                 self._job.spec.rounds.timeout_seconds, is_pool=bool(self._job.spec.pool)
