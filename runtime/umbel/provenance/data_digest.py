@@ -42,7 +42,7 @@ class DataDigest:
         return {"digest": self.value, "covers": self.covers}
 
 
-class _Entry(NamedTuple):
+class _DatasetEntry(NamedTuple):
     name: str  # relative to the dataset
     path: str
     size: int | None  # None for all but regular files
@@ -85,7 +85,7 @@ def _digest_path(path: str) -> DataDigest:
     elif status.st_size <= MAX_CONTENT_BYTES:
         return DataDigest(f"sha256:{_hash_file(path)}", CONTENT)
     else:
-        entries = [_Entry("", path, status.st_size)]
+        entries = [_DatasetEntry("", path, status.st_size)]
     if len(entries) > MAX_ENTRIES:
         return DataDigest(None, none_because=f"the dataset has more than {MAX_ENTRIES:,} entries")
     # A folder with only a database's socket would have the same digest whatever the rows are.
@@ -100,7 +100,7 @@ def _digest_path(path: str) -> DataDigest:
     return DataDigest(f"sha256:{digest.hexdigest()}", CONTENT if is_small else NAMES_AND_SIZES)
 
 
-def _walk(root: str) -> Iterator[_Entry]:
+def _walk(root: str) -> Iterator[_DatasetEntry]:
     """Yields all that is below a folder. It follows links as the job's code would, except those that form a circle."""
     folders = [("", root, [os.stat(root)])]
     while folders:
@@ -117,7 +117,7 @@ def _walk(root: str) -> Iterator[_Entry]:
                     if not child.is_symlink():
                         raise
                     status = child.stat(follow_symlinks=False)
-                yield _Entry(name, child.path, status.st_size if stat.S_ISREG(status.st_mode) else None)
+                yield _DatasetEntry(name, child.path, status.st_size if stat.S_ISREG(status.st_mode) else None)
                 is_open_folder = stat.S_ISDIR(status.st_mode) and os.access(child.path, os.R_OK | os.X_OK)
                 if is_open_folder and not any(os.path.samestat(status, ancestor) for ancestor in ancestors):
                     folders.append((f"{name}/", child.path, [*ancestors, status]))

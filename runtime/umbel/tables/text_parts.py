@@ -68,7 +68,8 @@ class TextParts:
                     }
                     yield Block(_RowsOfPart(block.rows, part), cells)
             # Which rows were skipped is known only after the last block.
-            self.facts |= {f"{name} in {part}": fact for name, fact in reader.facts.items() if name not in facts_before}
+            skipped = {name: fact for name, fact in reader.facts.items() if name not in facts_before and fact != "0"}
+            self.facts |= {f"{name} in {part}": fact for name, fact in skipped.items()}
 
 
 def _open_parts(folder: Path, wanted: Sequence[str], settings: TableSettings) -> Iterator[tuple[Path, TextFile]]:
