@@ -39,6 +39,10 @@ FOREIGN_OPTIONS = {
     "--format",
     "--network",
     "--force",
+    # Those of container engines, and of nvidia-ctk.
+    "--no-trunc",
+    "--userns",
+    "--feature-flag",
 }
 NO_FIELDS = {"silo.fit"}
 

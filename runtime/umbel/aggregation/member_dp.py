@@ -106,7 +106,7 @@ class NoisedMeans:
         return total
 
 
-class _Estimate(NamedTuple):
+class _NoisyMetric(NamedTuple):
     """A noisy value, and the standard deviation of its noise."""
 
     value: float
@@ -157,16 +157,18 @@ class NoisedReleaser(Releaser):
         }
         return ReleasedMetrics(values, allowed.examples, withheld, noise=deviations)
 
-    def _estimate_from_counts(self, metric: MetricTotal, name: str, value: float, shares: Floats) -> _Estimate | None:
+    def _estimate_from_counts(
+        self, metric: MetricTotal, name: str, value: float, shares: Floats
+    ) -> _NoisyMetric | None:
         # Each silo has added its own noise to each count, so the variances add up.
         share_sigma = self._sigmas[name] * math.sqrt(metric.members) / metric.examples
         if counts.is_only_noise(name, shares, share_sigma):
             return None
         low, high = self._ranges[name]
         sigma = (high - low) * counts.deviation_of(name, shares, share_sigma)
-        return _Estimate(value, sigma) if math.isfinite(sigma) else None
+        return _NoisyMetric(value, sigma) if math.isfinite(sigma) else None
 
-    def _estimate_member_mean(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _Estimate | None:
+    def _estimate_member_mean(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _NoisyMetric | None:
         """Returns the noisy mean over the members that have the metric; None if too few seem to have it."""
         sigma = self._sigmas[name]
         total = self._noise.add_to(np.array([float(sums.totals[name])]), sigma, phase, version, name).item()
@@ -176,9 +178,9 @@ class NoisedReleaser(Releaser):
         # Each of the others has added the middle of the range, which is taken out again.
         middle = sum(self._ranges[name]) / 2
         mean = (total - (sums.members - reporters.value) * middle) / reporters.value
-        return _Estimate(mean, math.hypot(sigma, (mean - middle) * reporters.deviation) / reporters.value)
+        return _NoisyMetric(mean, math.hypot(sigma, (mean - middle) * reporters.deviation) / reporters.value)
 
-    def _estimate_reporters(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _Estimate | None:
+    def _estimate_reporters(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _NoisyMetric | None:
         """Returns how many members have the metric, from a count with noise; None if they are too few.
 
         That count costs no budget. The sum's noise covers a member that moves it by the whole range. One that gains or
@@ -190,8 +192,8 @@ class NoisedReleaser(Releaser):
         count = self._noise.add_to(exact, sigma, phase, version, name, "reporters").item()
         # Usually all members have it, and then a noisy divisor would only make the mean worse.
         if count >= sums.members - 1 - 4 * sigma:
-            return _Estimate(sums.members, 0.0)
-        return _Estimate(count, sigma) if count >= max(3 * sigma, self._floors.min_cohort) else None
+            return _NoisyMetric(sums.members, 0.0)
+        return _NoisyMetric(count, sigma) if count >= max(3 * sigma, self._floors.min_cohort) else None
 
 
 def _pool_proportions(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:

@@ -53,7 +53,10 @@ class TrialRequest:
 
 @dataclass(frozen=True)
 class TrialFacts:
-    """``last``: the last evaluation, without metrics if there was none. ``no_digest_because``: why it has no digest."""
+    """What a whole trial tells the agent at its end.
+
+    ``last``: the last evaluation, without metrics if there was none. ``no_digest_because``: why it has no digest.
+    """
 
     last: BaselineMetrics
     no_digest_because: str = ""

@@ -89,7 +89,7 @@ def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
     if run is None:
         raise ExportError(
             f"{path}: is a job, and not the directory of a run; name a run, or give --model the file that "
-            f"`umbel model get{' --best' if best else ''}` has written"
+            f"`umbel model get` has written{' with --best' if best else ''}"
         )
     if not run.model.exists():
         raise ExportError(f"{path}: has no model; export a run that has ended after at least one round")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line, own_fault
 from umbel.images.packages import needed_extras
-from umbel.images.probe import LAYOUT, NO_COMPILER, PROGRAM, ProbeResult
+from umbel.images.probe import LAYOUT, NO_COMPILER, PROGRAM, ImageFacts
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import USUAL_APP, terms_of
 from umbel.server.initial_model import NO_GPU
@@ -100,7 +100,7 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
 
 def measurement(printed: str) -> ImageMeasurement:
     """Reads the output of `umbel.images.probe`."""
-    result = ProbeResult(*json.loads(last_line(printed)))
+    result = ImageFacts(*json.loads(last_line(printed)))
     lines = [line.removeprefix(LAYOUT) for line in printed.splitlines() if line.startswith(LAYOUT)]
     # An image of 0.2.0 reports only the model's size. Counting it as float32 gives a lower bound for half precision.
     tensors = json.loads(lines[-1]) if lines else [("all", "F32", [result.size // 4], False)]

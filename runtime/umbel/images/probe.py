@@ -2,7 +2,7 @@
 
 APP is a JSON list with the arguments of `umbel.client.initial`. If it is empty, nothing is done. A job with a program
 has no `initial`: then APP is `PROGRAM`, its client and its program, which are imported. The last line on stdout is a
-`ProbeResult`, as a JSON list. The line before it has `LAYOUT` and the shared tensors, if there is a model. It is a line
+`ImageFacts`, as a JSON list. The line before it has `LAYOUT` and the shared tensors, if there is a model. It is a line
 of its own because `umbel build` 0.2.0 expects exactly three numbers in the last one.
 """
 
@@ -29,7 +29,7 @@ LAYOUT = "layout: "
 NO_COMPILER = "torch has no compiler"  # a line of its own too
 
 
-class ProbeResult(NamedTuple):
+class ImageFacts(NamedTuple):
     """The sizes that were measured by running `initial` in an image.
 
     ``peak``: the peak memory of `initial`, in bytes. ``values`` and ``size``, in bytes: of the shared model.
@@ -40,13 +40,13 @@ class ProbeResult(NamedTuple):
     size: int = 0
 
 
-def measure(model: Path) -> ProbeResult:
+def measure(model: Path) -> ImageFacts:
     peak = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss * 1024
     if not model.exists():  # the job starts from a file, and its client has no `initial`
-        return ProbeResult(peak)
+        return ImageFacts(peak)
     with safe_open(model, "numpy") as file:
         names = file.keys()
-        return ProbeResult(
+        return ImageFacts(
             peak, sum(math.prod(file.get_slice(name).get_shape()) for name in names), model.stat().st_size
         )
 
@@ -69,7 +69,7 @@ def import_program(client: str, program: str) -> int:
     except LoadError as error:
         print(f"umbel: {error}", file=sys.stderr)
         return 2
-    print(json.dumps(ProbeResult(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)))
+    print(json.dumps(ImageFacts(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)))
     return 0
 
 

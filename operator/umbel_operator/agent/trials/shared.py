@@ -19,7 +19,10 @@ MAX_TRIALS = 50  # the oldest go first, since the ledgers share a Secret's megab
 
 
 class SharedTrial(BaseModel, frozen=True):
-    """``min_examples``: the threshold by which the trial has judged what a table by silo would withhold."""
+    """A trial that jobs may be compared with.
+
+    ``min_examples``: the threshold by which the trial has judged what a table by silo would withhold.
+    """
 
     job: str
     time: str

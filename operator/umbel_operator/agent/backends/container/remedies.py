@@ -18,7 +18,7 @@ REMEDIES = {  # by a pattern in the engine's output; the first that matches coun
     r"stat \S+/gpu=": "GPUs need podman 4.1 or newer; on Ubuntu 22.04, use Docker",
     r"could not select device driver": "install NVIDIA's Container Toolkit, and restart Docker",
     r"exec (\S+|user process caused): operation not permitted": (
-        "Docker from the snap starts nothing with no-new-privileges; install your distribution's docker.io, or podman"
+        "Docker from the snap starts nothing with no-new-privileges; install your distribution's Docker, or podman"
     ),
     r"python3.*(not found|no such file)": "the image has no python3; use one that `umbel build` has made",
     r"(mount|stat).*permission denied": (
