@@ -17,14 +17,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from copy import deepcopy
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from umbel.aggregation.details import has_rare_class, wilson
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
 from umbel.common.baselines import BaselineMetrics
-from umbel.job import FederatedJob
 from umbel.privacy.counts import ACCURACY
 from umbel.sdk.pooled import BY_CLASS, CONCORDANCE, CURVES
+
+if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
+    from umbel.job import FederatedJob
 
 
 class EvaluationSums:

@@ -17,6 +17,7 @@ from typing import Any
 import click
 from pydantic import TypeAdapter
 
+from umbel.cli.options import OUT
 from umbel.common import exit_codes, trial_messages, tried_analysis
 from umbel.common.trial_messages import TrialFacts, TrialRequest
 from umbel.errors import CliError
@@ -61,7 +62,7 @@ LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a ca
 @click.option(
     "--image", metavar="IMAGE", help="For an analysis whose manifest names no image: the hub's analysisImage."
 )
-@click.option("--out", type=click.Path(path_type=Path), help="The report of an analysis. Default: NAME-alone.html.")
+@click.option(*OUT, type=click.Path(path_type=Path), help="The report of an analysis. Default: NAME-alone.html.")
 @click.option("--yes", is_flag=True, help="Do not ask before a trial that is not confined.")
 @silo_options
 def try_command(

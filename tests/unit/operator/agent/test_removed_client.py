@@ -38,6 +38,6 @@ async def test_the_message_names_the_image_that_the_silo_allowed(may_read: bool,
     api: Any = SimpleNamespace(list=listed)
     agent: Any = SimpleNamespace(namespace="umbel")
     with pytest.raises(CliError, match="give --image") as refusal:
-        await StoredClientState("digits", "", "", agent)._claim(api, site_file())
+        await StoredClientState("digits", "", "", agent).find_claim(api, site_file())
     assert str(refusal.value).endswith(said)
-    assert (await StoredClientState("digits", "", "trusted", agent)._claim(api, site_file())).image == "trusted"
+    assert (await StoredClientState("digits", "", "trusted", agent).find_claim(api, site_file())).image == "trusted"
