@@ -20,6 +20,7 @@ SCHEMA = FederatedJob.model_json_schema(by_alias=True)
 CONFIGS = ["spec.app.config.*", "spec.silos[].config.*"]
 # These have no default, because a silo with Umbel 0.2 would refuse it as an unknown field.
 ABSENT_LISTS = [
+    "spec.results.compareWith",
     "spec.app.args",
     "spec.analysis.columns.*.cuts",
     "spec.analysis.columns.*.labels",

@@ -10,6 +10,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.errors import UmbelError
 from umbel.sdk import confusion, pooled
 from umbel.sdk.arrays import as_array
 from umbel.sdk.pooled import CLASSES, Floats, Pooled
@@ -22,7 +23,7 @@ SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "there are no values, or one is not finite"
 
 
-class NotFinite(ValueError):
+class NotFinite(UmbelError, ValueError):
     """A metric has got a NaN or an infinity. Under DP-SGD, that must not fail the evaluation of the other examples."""
 
 

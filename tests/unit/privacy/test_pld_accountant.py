@@ -12,7 +12,7 @@ import pytest
 from scipy.stats import norm
 
 from umbel.client.privacy.protection import Protection
-from umbel.core.example_dp import dp_sgd
+from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.manifest.checks.risks import risks
 from umbel.privacy import pld_accountant
 from umbel.privacy.loss_distribution import Grid, sampled_gaussian
@@ -128,7 +128,7 @@ def test_a_silo_takes_the_accounting_from_its_terms_and_keeps_the_schedule_in_it
     (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job(accounting="PLD"))).text)
     noise = Protection(tmp_path / "privacy.json", "s0", tmp_path).noise
     assert noise is not None
-    multiplier_of = dp_sgd(Noise.from_message(json.loads(json.dumps(asdict(noise)))), {}).tight
+    multiplier_of = make_dp_sgd_settings(Noise.from_message(json.loads(json.dumps(asdict(noise)))), {}).tight
     assert multiplier_of is not None
     assert (
         multiplier_of(0.5, 2)
