@@ -67,8 +67,9 @@ MOVED = {
     "umbel.manifest.analysis_checks": "umbel.manifest.checks.analysis",
     **{
         f"umbel.manifest.{name}": f"umbel.manifest.checks.{name}"
-        for name in ("compatibility", "programs", "protection", "risks", "roles", "scripts")
+        for name in ("compatibility", "programs", "risks", "roles", "scripts")
     },
+    "umbel.manifest.protection": "umbel.manifest.checks.privacy_conflicts",
     "umbel.manifest.rules": "umbel.manifest.strategies",
     "umbel.privacy.server": "umbel.aggregation.member_dp",
     "umbel.privacy.silo": "umbel.core.example_dp",
