@@ -60,14 +60,14 @@ class Agent:
         self._identity = identity
         self._tokens = tokens
         self._workers: dict[str, tuple[Worker, asyncio.Task[None]]] = {}
-        self._present: set[str] = set()
+        self._names_at_hub: set[str] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._hub_fault = ""
         self._renew_now = asyncio.Event()  # set to renew the token although it is not due
         self._renewal_pauses = Backoff(first=1.0, longest=300.0)  # a hub that refuses is called less often
         self._listed = asyncio.Event()  # set once the hub has listed all its clients
         self._removed = False  # whether the silo was removed from the hub
-        self._over = asyncio.Event()
+        self._must_end = asyncio.Event()
         self.successor = ""  # the other agent of this silo that has taken over
 
     async def run(self) -> None:
@@ -76,16 +76,24 @@ class Agent:
         logs.info("the agent starts", silo=self._context.site.silo, version=self._identity.version)
         for choice in open_choices(self._context.site):
             logs.info(f"the site file leaves to the hub {choice.what}", name=choice.field)
-        pieces = (
-            *(self._watch_hub, self._watch_silo, self._sweep_regularly, self._send_heartbeats, self._renew),
-            *(self._watch_answers, self._context.approvals.write_requests, self._apply_policy_without_hub),
+        loops: list[Callable[[], Awaitable[None]]] = [
+            self._watch_hub,
+            self._watch_silo,
+            self._remove_orphans_regularly,
+            self._send_heartbeats,
+            self._keep_token_renewed,
+            self._watch_answers,
+            self._context.approvals.write_requests,
+            self._apply_policy_without_hub,
             self._show_budgets,
-            *([self._show_lateness] if self._lateness else []),
-            *([self._context.record.keep_saving] if self._context.record else []),
-        )
-        self._tasks = [asyncio.create_task(_keep_running(piece)) for piece in pieces]
+        ]
+        if self._lateness:
+            loops.append(self._show_lateness)
+        if self._context.record:
+            loops.append(self._context.record.keep_saving)
+        self._tasks = [asyncio.create_task(_keep_running(loop)) for loop in loops]
         try:
-            await self._over.wait()
+            await self._must_end.wait()
             if self._removed:
                 await self._leave_hub()
         finally:
@@ -93,8 +101,8 @@ class Agent:
             for task in running:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
-            rest = "the silo is no longer a member of the hub" if self._removed else "its clients go on"
-            logs.info(f"the agent has stopped; {rest}", silo=self._context.site.silo)
+            consequence = "the silo is no longer a member of the hub" if self._removed else "its clients go on"
+            logs.info(f"the agent has stopped; {consequence}", silo=self._context.site.silo)
 
     async def _leave_hub(self) -> None:
         """Stops all calls to the hub, and removes the clients."""
@@ -104,11 +112,11 @@ class Agent:
         pauses = Backoff(first=0.1, longest=10.0)
         while True:
             with contextlib.suppress(BackendError):
-                known = set(await self._context.backend.known())
-                if not known:
+                names_in_silo = set(await self._context.backend.known())
+                if not names_in_silo:
                     break
-                for name in known | self._workers.keys():
-                    self._update(name, None)
+                for name in names_in_silo | self._workers.keys():
+                    self._update_worker(name, None)
             await asyncio.sleep(pauses.next())
         await self._tokens.leave()
 
@@ -116,13 +124,15 @@ class Agent:
         """Returns False if a restart of the agent may help. It does not help if the hub or the silo's API cannot be
         reached."""
         now = time.monotonic()
-        stuck = any(
-            w.reconciling_since is not None and now - w.reconciling_since > STUCK_SECONDS
-            for w, _ in self._workers.values()
+        has_stuck_worker = any(
+            worker.reconciling_since is not None and now - worker.reconciling_since > STUCK_SECONDS
+            for worker, _ in self._workers.values()
         )
-        return bool(self._tasks) and not stuck and (self._over.is_set() or not any(task.done() for task in self._tasks))
+        has_dead_loop = not self._must_end.is_set() and any(task.done() for task in self._tasks)
+        return bool(self._tasks) and not has_stuck_worker and not has_dead_loop
 
     def count(self) -> None:
+        """Counts the clients by their state, and puts the counts into the metrics."""
         metrics = self._context.metrics
         workers = [worker for worker, _ in self._workers.values() if not worker.gone]
         states = [worker.state for worker in workers]
@@ -152,13 +162,13 @@ class Agent:
         async for change, obj in self._context.hub.watch(kube.FEDERATED_CLIENT, self._identity.namespace):
             if change == "SYNCED":
                 self._listed.set()
-                await self._sweep(set(self._present))
+                await self._remove_orphans(set(self._names_at_hub))
             elif change == "DELETED":
-                self._present.discard(obj["metadata"]["name"])
-                self._update(obj["metadata"]["name"], None)
+                self._names_at_hub.discard(obj["metadata"]["name"])
+                self._update_worker(obj["metadata"]["name"], None)
             else:
-                self._present.add(obj["metadata"]["name"])
-                self._update(obj["metadata"]["name"], obj, listed=change == "LISTED")
+                self._names_at_hub.add(obj["metadata"]["name"])
+                self._update_worker(obj["metadata"]["name"], obj, listed=change == "LISTED")
 
     async def _apply_policy_without_hub(self) -> None:
         await without_hub.apply_policy(self._context, self._listed)
@@ -178,7 +188,7 @@ class Agent:
         if name in self._workers:
             self._workers[name][0].wake()
 
-    def _update(self, name: str, obj: kube.Object | None, *, listed: bool = False) -> None:
+    def _update_worker(self, name: str, obj: kube.Object | None, *, listed: bool = False) -> None:
         if name in self._workers:
             self._workers[name][0].update(obj, listed=listed)
             return
@@ -192,37 +202,37 @@ class Agent:
 
     # ---- orphans
 
-    async def _sweep_regularly(self) -> None:
+    async def _remove_orphans_regularly(self) -> None:
         while True:
             await asyncio.sleep(SWEEP_SECONDS * random.uniform(0.8, 1.2))
-            before = set(self._present)
+            names_before = set(self._names_at_hub)
             try:
-                found = await self._context.hub.list(kube.FEDERATED_CLIENT, self._identity.namespace)
+                clients = await self._context.hub.list(kube.FEDERATED_CLIENT, self._identity.namespace)
             except (kube.ApiError, AccessError):
                 continue  # without an answer, nothing is known to be gone
-            listed = {obj["metadata"]["name"] for obj in found}
-            for name in before - listed:  # the watch will report these late, or never
-                self._present.discard(name)
-                self._update(name, None)
-            await self._sweep(listed)
+            listed = {obj["metadata"]["name"] for obj in clients}
+            for name in names_before - listed:  # the watch will report these late, or never
+                self._names_at_hub.discard(name)
+                self._update_worker(name, None)
+            await self._remove_orphans(listed)
 
-    async def _sweep(self, present: set[str]) -> None:
-        """Removes clients without a FederatedClient. ``present``: a complete list; those that were made since are
-        kept."""
-        self._context.approvals.keep_only(present | self._present)
+    async def _remove_orphans(self, listed: set[str]) -> None:
+        """Removes clients without a FederatedClient. ``listed``: the names in a complete list from the hub. Clients
+        that the watch has reported since then are kept too."""
+        self._context.approvals.keep_only(listed | self._names_at_hub)
         try:
-            known = await self._context.backend.known()
+            names_in_silo = await self._context.backend.known()
         except BackendError:
             return  # the next sweep tries again
-        for name in set(known) - present - self._present:
+        for name in set(names_in_silo) - listed - self._names_at_hub:
             logs.info("nothing at the hub asks for it any more", client=name)
-            self._update(name, None)
+            self._update_worker(name, None)
 
     # ---- the silo itself
 
     async def _send_heartbeats(self) -> None:
         pauses = Backoff(first=1.0, longest=heartbeat.BEAT_SECONDS)
-        seen = ""
+        lease_version = ""  # the Lease's resource version after this agent's last heartbeat
         identity = self._identity
         context = self._context
         while True:
@@ -233,21 +243,22 @@ class Agent:
                 context.backend.name,
                 context.site.datasets,
                 time.time(),
-                seen,
+                lease_version,
                 context.site.policy.max_clients,
             )
             try:
                 stored = await context.hub.apply(lease, manager=AGENT_MANAGER)
             except (kube.ApiError, AccessError) as error:
-                if seen and isinstance(error, kube.ApiError) and error.status == 409:
-                    seen = ""
+                if lease_version and isinstance(error, kube.ApiError) and error.status == 409:
+                    # Somebody else has written the Lease. Unless that was another agent, write it anew.
+                    lease_version = ""
                     if await self._was_replaced():
                         return
                     continue
                 self._hub_failed(error)
                 await asyncio.sleep(pauses.next())
                 continue
-            seen = stored["metadata"].get("resourceVersion", "")
+            lease_version = stored["metadata"].get("resourceVersion", "")
             self._hub_answered()
             pauses.reset()
             await asyncio.sleep(heartbeat.BEAT_SECONDS)
@@ -262,10 +273,10 @@ class Agent:
             return False
         if holder in ("", self._identity.holder):
             return False
-        words = "another agent of this silo has taken over, and this one waits; stop one of them"
-        logs.error(words, silo=self._context.site.silo, name=holder)
+        message = "another agent of this silo has taken over, and this one waits; stop one of them"
+        logs.error(message, silo=self._context.site.silo, name=holder)
         self.successor = holder
-        self._over.set()
+        self._must_end.set()
         return True
 
     def _hub_answered(self) -> None:
@@ -286,7 +297,7 @@ class Agent:
         refused = isinstance(error, kube.ApiError) and error.status == 401
         logs.error(self._tokens.refused if refused else "the hub is not reachable", error=str(error))
 
-    async def _renew(self) -> None:
+    async def _keep_token_renewed(self) -> None:
         pauses = Backoff(first=5.0, longest=RENEWAL_RETRY_SECONDS)
         while True:
             try:
@@ -294,7 +305,7 @@ class Agent:
             except Removed as error:
                 logs.warning("the hub has removed this silo; its clients are removed", error=str(error))
                 self._removed = True
-                self._over.set()
+                self._must_end.set()
                 return
             except (kube.ApiError, AccessError, JoinError) as error:
                 logs.warning("the token for the hub was not renewed", error=str(error))
@@ -313,24 +324,25 @@ class Agent:
             await asyncio.sleep(self._renewal_pauses.next())
             self._renew_now.clear()
         token = self._context.hub.access.token
-        lived = credentials.life(token)
+        lifetime = credentials.life(token)
         due = credentials.renew_at(token)
-        if lived is None or due is None:
+        if lifetime is None or due is None:
             return TOKEN_LOOK_SECONDS
-        self._context.metrics.token.set(lived[1])
-        left = due - time.time()
-        if left > 0:
-            return min(left, TOKEN_LOOK_SECONDS)
+        _, expires_at = lifetime
+        self._context.metrics.token.set(expires_at)
+        seconds_left = due - time.time()
+        if seconds_left > 0:
+            return min(seconds_left, TOKEN_LOOK_SECONDS)
         await self._tokens.renew(self._context.hub, self._identity.namespace)
         return TOKEN_LOOK_SECONDS
 
 
-async def _keep_running(piece: Callable[[], Awaitable[None]]) -> None:
-    """Starts ``piece`` again if it fails, so that a bug in one part of the agent stops neither it nor the others."""
+async def _keep_running(loop: Callable[[], Awaitable[None]]) -> None:
+    """Starts ``loop`` again if it fails, so that a bug in one part of the agent stops neither it nor the others."""
     pauses = Backoff()
     while True:
         try:
-            await piece()
+            await loop()
         except Exception:
             logs.error("a part of the agent failed and is started again", trace=True)
         await asyncio.sleep(pauses.next())

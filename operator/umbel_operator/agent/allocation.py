@@ -75,7 +75,10 @@ def pod_resources(client: FederatedClient, pods: Pods) -> dict[str, dict[str, st
 def over_in_pod(client: FederatedClient, pods: Pods) -> str | None:
     """Returns the first resource of which the pod would get more than the site's ceiling; None if there is none."""
     amounts = sorted(pod_resources(client, pods)["limits"].items())
-    return next((name for name, n in amounts if name in pods.ceilings and parse(n) > parse(pods.ceilings[name])), None)
+    for name, amount in amounts:
+        if name in pods.ceilings and parse(amount) > parse(pods.ceilings[name]):
+            return name
+    return None
 
 
 def _times(quantity: str, factor: int) -> str:
@@ -91,9 +94,10 @@ def over_in_all(client: FederatedClient, pods: Pods) -> str | None:
     totals = allocation(client, pods).in_all()
     limits = effective(client, pods)["limits"]
     gpus = totals.pop(GPU)
-    limited = [name for name in pods.ceilings if WHOLE_GPU.fullmatch(name)]
-    named = [name for name in limited if _whole(limits.get(name))]
-    amounts = sorted((totals | dict.fromkeys(named or limited, gpus)).items())
+    gpus_with_ceiling = [name for name in pods.ceilings if WHOLE_GPU.fullmatch(name)]
+    requested_gpus = [name for name in gpus_with_ceiling if _whole(limits.get(name))]
+    totals |= dict.fromkeys(requested_gpus or gpus_with_ceiling, gpus)
+    amounts = sorted(totals.items())
     return next(
         (name for name, amount in amounts if name in pods.ceilings and amount > parse(pods.ceilings[name])), None
     )

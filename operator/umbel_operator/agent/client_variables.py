@@ -1,6 +1,6 @@
 """The environment variables by which the agent tells a client about its job, in every backend. Pure.
 
-They are no options, because the `umbel` of an older image would refuse an option that it does not know.
+They are not command-line options, because the `umbel` of an older image would refuse an option that it does not know.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     """Returns the variables that describe the job. A client runs the client-side logic of a custom algorithm only if it
     is named here. No code reads the digest: its purpose is to restart the client when the job's terms or the silo's
     privacy settings change."""
-    found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
+    variables = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
     if client.keep_files:
-        found[KEEP_VARIABLE] = "1"
+        variables[KEEP_VARIABLE] = "1"
     if client.terms:
-        own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
+        settings = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
         privacy = site.policy.privacy
         if privacy.declared_loss:  # only then, so that an upgrade restarts no client
-            own["declared_loss"] = True
-        found["UMBEL_TERMS_DIGEST"] = digest([client.terms, own, dict(privacy.pins or {})])
+            settings["declared_loss"] = True
+        variables["UMBEL_TERMS_DIGEST"] = digest([client.terms, settings, dict(privacy.pins or {})])
         if privacy.allow_old_encoding:
-            found["UMBEL_ALLOW_OLD_ENCODING"] = "1"
+            variables["UMBEL_ALLOW_OLD_ENCODING"] = "1"
     if shares_exceptions(client, site):
-        found[SHARE_VARIABLE] = "1"
-    return found
+        variables[SHARE_VARIABLE] = "1"
+    return variables
 
 
 def shares_exceptions(client: FederatedClient, site: SiteFile) -> bool:
@@ -49,8 +49,10 @@ def table(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     if settings is None:
         return {}
     # These bind only analyses and programs, which get them with their terms.
-    offer = {"columns", "allow_trees", "allow_rounded_results", "person"}
-    return table_variable.encode(settings.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=offer))
+    analysis_fields = {"columns", "allow_trees", "allow_rounded_results", "person"}
+    return table_variable.encode(
+        settings.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=analysis_fields)
+    )
 
 
 def table_digest(client: FederatedClient, site: SiteFile) -> str:

@@ -57,23 +57,23 @@ class HubCredentials:
 
     def read(self) -> Access:
         """Raises AccessError."""
-        return replace(self._newest(), proxy=self.proxy) if self.proxy else self._newest()
+        return replace(self._read_newest(), proxy=self.proxy) if self.proxy else self._read_newest()
 
-    def _given(self) -> Access:
+    def _read_original(self) -> Access:
         """Stays with the context that was current at first, because the file may be a person's own."""
-        given = kubeconfig(self.path, self._context, foreign=True)
-        self._context = given.context
-        return given
+        original = kubeconfig(self.path, self._context, foreign=True)
+        self._context = original.context
+        return original
 
-    def _newest(self) -> Access:
+    def _read_newest(self) -> Access:
         if self._copy is None or not self._copy.exists():
-            return self._given()
+            return self._read_original()
         copy = kubeconfig(self._copy, foreign=True)
         try:
-            given = self._given()
+            original = self._read_original()
         except AccessError:
             return copy
-        return copy if _expiry(copy) > _expiry(given) else given
+        return copy if _expiry(copy) > _expiry(original) else original
 
     def stamp(self) -> object:
         """Returns a value that changes whenever `read` may return something else."""
@@ -90,10 +90,10 @@ class HubCredentials:
 
     def renewed(self, token: str) -> str:
         """Stores the new token and returns a kubeconfig with this access and no other. Raises AccessError."""
-        used = self.read()
-        text = written(replace(used, token=token))
+        access = self.read()
+        text = written(replace(access, token=token))
         try:
-            self._replace_token(used.server, token)
+            self._replace_token(access.server, token)
         except (AccessError, OSError):
             self.adopt(text)
         return text
@@ -101,17 +101,17 @@ class HubCredentials:
     def _replace_token(self, server: str, token: str) -> None:
         """Changes only the token in the given file, which may be a person's own with other entries. Raises AccessError,
         OSError."""
-        given = self._given()
-        older = given.token or ""
-        if life(older) is None or given.server != server:
+        original = self._read_original()
+        old_token = original.token or ""
+        if life(old_token) is None or original.server != server:
             raise AccessError(f"{self.path}: has no earlier token for {server}")
-        write_private(self.path.resolve(), read_text(self.path).replace(older, token).encode())
+        write_private(self.path.resolve(), read_text(self.path).replace(old_token, token).encode())
 
 
 async def fetch(silo: kube.Kube, namespace: str, secret: str, credentials: HubCredentials) -> None:
     """Adopts the kubeconfig in the Secret, if there is one."""
-    found = await silo.get(kube.SECRET, secret, namespace)
-    data = ((found or {}).get("data") or {}).get(SECRET_KEY)
+    stored = await silo.get(kube.SECRET, secret, namespace)
+    data = ((stored or {}).get("data") or {}).get(SECRET_KEY)
     if data:
         credentials.adopt(base64.b64decode(data).decode())
 
@@ -178,43 +178,46 @@ def life(token: str | None) -> tuple[float, float] | None:
     """Returns when a service account's token was issued and when it expires; None if it does not say, and is not
     renewed."""
     try:
-        claims: Mapping[str, Any] = json.loads(_decoded((token or "").split(".")[1]))
+        claims: Mapping[str, Any] = json.loads(_decode_base64url((token or "").split(".")[1]))
         return float(claims["iat"]), float(claims["exp"])
     except (IndexError, KeyError, ValueError, TypeError, OverflowError, RecursionError):
         return None
 
 
 def renew_at(token: str | None) -> float | None:
-    lived = life(token)
-    return None if lived is None else lived[0] + RENEW_AFTER * (lived[1] - lived[0])
+    lifetime = life(token)
+    if lifetime is None:
+        return None
+    issued_at, expires_at = lifetime
+    return issued_at + RENEW_AFTER * (expires_at - issued_at)
 
 
-def written(reach: Access) -> str:
+def written(access: Access) -> str:
     """Returns a kubeconfig with one context and no references to files. Raises AccessError."""
-    cluster: dict[str, Any] = {"server": reach.server}
-    if reach.authorities:
-        cluster["certificate-authority-data"] = base64.b64encode(reach.authorities.encode()).decode()
-    if reach.insecure:
+    cluster: dict[str, Any] = {"server": access.server}
+    if access.authorities:
+        cluster["certificate-authority-data"] = base64.b64encode(access.authorities.encode()).decode()
+    if access.insecure:
         cluster["insecure-skip-tls-verify"] = True
-    if reach.server_name:
-        cluster["tls-server-name"] = reach.server_name
-    if reach.proxy and reach.proxy != usual_proxy(reach.server):
-        cluster["proxy-url"] = reach.proxy
+    if access.server_name:
+        cluster["tls-server-name"] = access.server_name
+    if access.proxy and access.proxy != usual_proxy(access.server):
+        cluster["proxy-url"] = access.proxy
     config = {
         "apiVersion": "v1",
         "kind": "Config",
         "clusters": [{"name": "hub", "cluster": cluster}],
-        "users": [{"name": "silo", "user": {"token": reach.token}}],
-        "contexts": [{"name": "hub", "context": {"cluster": "hub", "user": "silo", "namespace": reach.namespace}}],
+        "users": [{"name": "silo", "user": {"token": access.token}}],
+        "contexts": [{"name": "hub", "context": {"cluster": "hub", "user": "silo", "namespace": access.namespace}}],
         "current-context": "hub",
     }
     return yaml.safe_dump(config, sort_keys=False)
 
 
-def _expiry(reach: Access) -> float:
-    lived = life(reach.token)
-    return lived[1] if lived else 0.0
+def _expiry(access: Access) -> float:
+    lifetime = life(access.token)
+    return lifetime[1] if lifetime else 0.0
 
 
-def _decoded(part: str) -> bytes:
+def _decode_base64url(part: str) -> bytes:
     return base64.urlsafe_b64decode(part + "=" * (-len(part) % 4))

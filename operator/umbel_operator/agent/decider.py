@@ -28,7 +28,7 @@ from umbel_operator.agent.settings.site import SiteFile
 
 @dataclass(frozen=True, slots=True)
 class Decider:
-    """All that has a say about a client in this silo."""
+    """Combines the site file, the approvals and the privacy ledgers into one decision about a client."""
 
     site: SiteFile
     approvals: ApprovalQueue
@@ -36,9 +36,10 @@ class Decider:
     record: AuditRecord | None
 
     async def decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Decision, str]:
-        """Returns what `grant` does. Raises BackendError."""
+        """Returns the decision, and the text of the client's `PrivacyFile` or "". Raises BackendError."""
         asked, ruling, privacy = await self._decide(client, managed, now)
         waits = asked.decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
+        # A job that waits for approval may be covered by an approved series. If so, it is decided anew.
         if waits and await counting.take_place(request_of(client), self.approvals, self.site, self.record):
             asked, ruling, privacy = await self._decide(client, managed, now)
         self.approvals.decided(client, asked.decision, asked.answer)
@@ -49,24 +50,27 @@ class Decider:
                 record.note(entries.decided(request_of(ruling.client), ruling.decision, ruling.answer, self.site))
                 if managed.first_started is not None:
                     note_suspension(client, record)
-            if not await record.saved() and _starts(client, ruling.decision, managed):
+            if not await record.saved() and _is_about_to_start(client, ruling.decision, managed):
                 raise unusable()
         return ruling.decision, privacy
 
     async def _decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Ruling, Ruling, str]:
-        """Returns what `rule_on` does once the ledger has had its say, and the client's `PrivacyFile`."""
+        """Applies the ledger to the two rulings of `rule_on`: the one on the job as the hub asks for it, and the one
+        that is in force. Returns both, and the text of the client's `PrivacyFile`."""
         site = self.site
         record = self.record
         asked, ruling = await rule_on(client, site, self.approvals, record, managed.first_started, now)
-        if record is not None and _starts(client, ruling.decision, managed) and not await record.saved():
+        if record is not None and _is_about_to_start(client, ruling.decision, managed) and not await record.saved():
             self.approvals.decided(client, asked.decision, asked.answer)
             raise unusable()
         decision, privacy = await grant(self.privacy, client, site, ruling.decision, managed, record)
         granted = replace(ruling, decision=decision)
-        return granted if asked is ruling else asked, granted, privacy
+        if asked is ruling:
+            asked = granted
+        return asked, granted, privacy
 
 
-def _starts(client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:
+def _is_about_to_start(client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:
     return decision.allowed and client.desired == "Running" and not managed.runs
 
 
@@ -77,6 +81,6 @@ async def _note_ends(client: FederatedClient, managed: ManagedClient, record: Au
     if managed.final_round is not None or managed.rounds_sent is not None:
         record.note(entries.ended(request_of(client).stored(), managed.final_round, managed.rounds_sent))
     if await record.saved():  # which also reads the record, the first time
-        over = client.desired == "Finished" and not managed.runs
+        has_ended = client.desired == "Finished" and not managed.runs
         allowed = entries.without_end(record.known(), client.name)
-        record.note(*(entries.ended(job) for job in allowed if over or job["uid"] != client.job.uid))
+        record.note(*(entries.ended(job) for job in allowed if has_ended or job["uid"] != client.job.uid))

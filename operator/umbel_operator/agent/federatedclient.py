@@ -94,25 +94,26 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
     ``algorithms``: the patterns of the site's policy. Another algorithm is left out and not refused, because it may run
     at the server alone.
     """
-    found = client_schema.checked(obj)
-    spec = found.spec
-    server = found.spec.server
-    earlier = found.spec.continues
-    asked = {"requests": dict(spec.resources.requests), "limits": dict(spec.resources.limits)}
+    checked = client_schema.checked(obj)
+    spec = checked.spec
+    server = spec.server
+    earlier = spec.continues
+    resources = {"requests": dict(spec.resources.requests), "limits": dict(spec.resources.limits)}
+    is_algorithm_allowed = any(fnmatchcase(spec.app.algorithm, pattern) for pattern in algorithms)
     return FederatedClient(
-        name=found.metadata.name,
-        namespace=found.metadata.namespace,
-        generation=found.metadata.generation,
+        name=checked.metadata.name,
+        namespace=checked.metadata.namespace,
+        generation=checked.metadata.generation,
         job=JobReference(spec.job.name, spec.job.namespace, spec.job.uid),
         silo=spec.silo,
         desired=spec.desired_state,
         trust_domain=spec.trust_domain,
         image=spec.app.image,
         client=spec.app.script or spec.app.client,
-        algorithm=spec.app.algorithm if any(fnmatchcase(spec.app.algorithm, one) for one in algorithms) else "",
+        algorithm=spec.app.algorithm if is_algorithm_allowed else "",
         keep_files=spec.app.keep_files,
         dataset=spec.dataset,
-        resources={group: amounts for group, amounts in asked.items() if amounts},
+        resources={group: amounts for group, amounts in resources.items() if amounts},
         privacy={"minCohort": spec.privacy.min_cohort, "minExamples": spec.privacy.min_examples},
         deadline=spec.active_deadline_seconds,
         server=ServerAddress(server.url, server.name) if server is not None else None,

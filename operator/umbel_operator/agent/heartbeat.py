@@ -20,7 +20,7 @@ LEASE = names.AGENT
 ANNOTATION = names.AGENT_REPORT
 BEAT_SECONDS = 10.0
 LEASE_SECONDS = 40
-NAMES = 256
+MAX_DATASET_NAMES = 256
 
 
 def lease(
@@ -35,9 +35,9 @@ def lease(
 ) -> dict[str, Any]:
     """``seen``: the Lease's resource version after this agent's last heartbeat. The API server answers 409 if somebody
     has written the Lease since."""
-    told: dict[str, Any] = {"version": version, "backend": backend, "datasets": sorted(datasets)[:NAMES]}
+    report: dict[str, Any] = {"version": version, "backend": backend, "datasets": sorted(datasets)[:MAX_DATASET_NAMES]}
     if max_clients is not None:
-        told["maxClients"] = max_clients
+        report["maxClients"] = max_clients
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     return {
         "apiVersion": "coordination.k8s.io/v1",
@@ -46,7 +46,7 @@ def lease(
             "name": LEASE,
             "namespace": namespace,
             "labels": {names.MANAGED_BY: "umbel", names.COMPONENT: "agent"},
-            "annotations": {ANNOTATION: json.dumps(told, separators=(",", ":"))},
+            "annotations": {ANNOTATION: json.dumps(report, separators=(",", ":"))},
             **({"resourceVersion": seen} if seen else {}),
         },
         "spec": {
@@ -66,14 +66,14 @@ async def read(hub: kube.Kube, namespace: str) -> tuple[str, str]:
 
 async def wait_until_free(hub: kube.Kube, namespace: str) -> None:
     """Returns when the holder of the Lease has not renewed it for `LEASE_SECONDS`, by this machine's clock."""
-    renewed = None
-    since = time.monotonic()
-    while time.monotonic() - since < LEASE_SECONDS:
+    last_beat = None
+    unchanged_since = time.monotonic()
+    while time.monotonic() - unchanged_since < LEASE_SECONDS:
         await asyncio.sleep(BEAT_SECONDS)
         try:
-            found = await read(hub, namespace)
+            beat = await read(hub, namespace)
         except (kube.ApiError, AccessError):
-            found = None  # whether the other agent is alive is not known
-        if found is None or found != renewed:
-            renewed = found
-            since = time.monotonic()
+            beat = None  # whether the other agent is alive is not known
+        if beat is None or beat != last_beat:
+            last_beat = beat
+            unchanged_since = time.monotonic()

@@ -13,7 +13,7 @@ from cryptography.x509.oid import NameOID
 
 from umbel.wire.pki import CLOCK_SKEW, RENEW_AFTER, silo_id
 
-FIRST = "umbel member"
+FIRST_SUBJECT = "umbel member"
 PrivateKey = ec.EllipticCurvePrivateKey
 # Errors that a bad certificate may cause when it is read. The hub sends the certificates.
 UNREADABLE = (
@@ -48,12 +48,12 @@ def request(key: PrivateKey, before: str, certificate: str, now: float) -> str:
     subject changes, and the hub signs a new one. Then the request stays the same until the agent has received that
     certificate.
     """
-    due = _to_replace(key, certificate, now)
-    subject = _subject(key, before)
-    if subject is not None and (due is None or subject == due):
+    renewal_subject = _renewal_subject(key, certificate, now)
+    subject = _read_subject(key, before)
+    if subject is not None and (renewal_subject is None or subject == renewal_subject):
         return before
     builder = x509.CertificateSigningRequestBuilder().subject_name(
-        x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, due or FIRST)])
+        x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, renewal_subject or FIRST_SUBJECT)])
     )
     return (
         builder.sign(key, hashes.SHA256(), ecdsa_deterministic=True).public_bytes(serialization.Encoding.PEM).decode()
@@ -64,15 +64,15 @@ def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str
     """Returns why ``certificate`` must not be used; None if it is for this silo and signed by one of the hub's
     CAs."""
     try:
-        found = x509.load_pem_x509_certificate(certificate.encode())
+        parsed = x509.load_pem_x509_certificate(certificate.encode())
         issuers = x509.load_pem_x509_certificates(authorities.encode())
-        names = list(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
-        its_key = found.public_key()
-        start = found.not_valid_before_utc
-        end = found.not_valid_after_utc
+        names = list(parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+        certified_key = parsed.public_key()
+        start = parsed.not_valid_before_utc
+        end = parsed.not_valid_after_utc
     except UNREADABLE:
         return "it cannot be read"
-    if its_key != key.public_key():
+    if certified_key != key.public_key():
         return "it is for another key"
     expected = silo_id(trust_domain, silo)
     if names != [x509.UniformResourceIdentifier(expected)]:
@@ -80,7 +80,7 @@ def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     if not start - CLOCK_SKEW <= moment < end:
         return "it is not valid now"
-    if not any(_issued(found, issuer) for issuer in issuers):
+    if not any(_is_issued_by(parsed, issuer) for issuer in issuers):
         return "none of the hub's CAs signed it"
     return None
 
@@ -88,9 +88,9 @@ def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str
 def renew_at(certificate: str) -> float | None:
     """Returns when to ask for the next certificate; None if this is not a certificate."""
     try:
-        found = x509.load_pem_x509_certificate(certificate.encode())
-        start = found.not_valid_before_utc.timestamp()
-        end = found.not_valid_after_utc.timestamp()
+        parsed = x509.load_pem_x509_certificate(certificate.encode())
+        start = parsed.not_valid_before_utc.timestamp()
+        end = parsed.not_valid_after_utc.timestamp()
     except UNREADABLE:
         return None
     return start + RENEW_AFTER * (end - start)
@@ -104,31 +104,31 @@ def expiry(certificate: str) -> float | None:
         return None
 
 
-def _to_replace(key: PrivateKey, certificate: str, now: float) -> str | None:
+def _renewal_subject(key: PrivateKey, certificate: str, now: float) -> str | None:
     """Returns the subject that asks for the successor of ``certificate``; None while that is not due."""
     due = renew_at(certificate)
     if due is None or now < due:
         return None
-    found = x509.load_pem_x509_certificate(certificate.encode())
+    parsed = x509.load_pem_x509_certificate(certificate.encode())
     try:
-        mine = found.public_key() == key.public_key()
+        is_for_key = parsed.public_key() == key.public_key()
     except UNREADABLE:
         return None
-    return f"umbel renewal {found.serial_number:x}" if mine else None
+    return f"umbel renewal {parsed.serial_number:x}" if is_for_key else None
 
 
-def _subject(key: PrivateKey, pem: str) -> str | None:
+def _read_subject(key: PrivateKey, pem: str) -> str | None:
     """Returns the subject of a request that was signed with this key; None for any other text."""
     try:
-        found = x509.load_pem_x509_csr(pem.encode())
-        if found.public_key() != key.public_key() or not found.is_signature_valid:
+        parsed = x509.load_pem_x509_csr(pem.encode())
+        if parsed.public_key() != key.public_key() or not parsed.is_signature_valid:
             return None
-        return str(found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
+        return str(parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
     except (*UNREADABLE, IndexError):
         return None
 
 
-def _issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
     except (*UNREADABLE, InvalidSignature):

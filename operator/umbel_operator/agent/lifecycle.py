@@ -38,14 +38,19 @@ class ClientStage:
 
 
 def client_stage(
-    client: FederatedClient, found: int | None, clocks: Clocks, *, runs: bool, code_failed: bool = False
+    client: FederatedClient, observed_round: int | None, clocks: Clocks, *, runs: bool, code_failed: bool = False
 ) -> ClientStage:
-    """``found``: the round of the final model, as the client has reported it. ``runs``: a client runs that may still
-    bring it. A client is removed only after the hub knows the round, because it could not be asked again.
-    ``code_failed``: the client has ended without a model, because the user's code failed in its last task."""
-    reported = client.status.get("finalModel")
-    round_ = found if found is not None else reported["round"] if reported else None
-    finished = _condition(round_)
+    """Returns whether the client is to run, and its condition Finished.
+
+    ``observed_round``: the round of the final model, as the client has reported it. ``runs``: a client is running, and
+    may still fetch that model. ``code_failed``: the client has ended without a model, because the user's code failed
+    in its last task.
+    """
+    reported_to_hub = client.status.get("finalModel")
+    round_ = observed_round
+    if round_ is None and reported_to_hub:
+        round_ = reported_to_hub["round"]
+    finished = _finished_condition(round_)
     if client.desired == "Suspended":
         return ClientStage(False, finished, round_)
     if client.desired == "Running":
@@ -53,45 +58,48 @@ def client_stage(
     if client.terms and job_terms.read(client.terms).program:
         return ClientStage(False, Condition(FINISHED, "True", ENDED, "the job's results are at the hub"), None)
     if round_ is not None:
-        return ClientStage(not reported, finished, round_, None if reported else 0.0)
+        # The client is removed only after the hub knows the round, because it could not be asked again.
+        return ClientStage(not reported_to_hub, finished, round_, None if reported_to_hub else 0.0)
     if code_failed or client.condition(FINISHED).get("reason") == CODE_FAILED:
-        words = (
+        message = (
             "the client's code raised, or returned what cannot be sent; the exception is in the client's log, and in "
+            "notices.jsonl of its state"
         )
-        return ClientStage(False, Condition(FINISHED, "False", CODE_FAILED, f"{words}notices.jsonl of its state"), None)
-    left = END_SECONDS - (clocks.now - (clocks.finished_since if clocks.finished_since is not None else clocks.now))
-    if left <= 0 or not runs or client.condition(FINISHED).get("reason") == NO_MODEL:
+        return ClientStage(False, Condition(FINISHED, "False", CODE_FAILED, message), None)
+    seconds_since_end = 0.0 if clocks.finished_since is None else clocks.now - clocks.finished_since
+    seconds_left = END_SECONDS - seconds_since_end
+    if seconds_left <= 0 or not runs or client.condition(FINISHED).get("reason") == NO_MODEL:
         return ClientStage(False, Condition(FINISHED, "False", NO_MODEL, "it was unreachable at the end"), None)
-    return ClientStage(True, finished, None, left)
+    return ClientStage(True, finished, None, seconds_left)
 
 
 def final_of(message: str) -> int | None:
     """Reads the round of the final model from the message that a client leaves when it ends (`umbel client --pod`,
     `--report`)."""
-    round_ = _content(message).get("final")
+    round_ = _parse_message(message).get("final")
     return round_ if isinstance(round_, int) and not isinstance(round_, bool) and 0 <= round_ <= 10**9 else None
 
 
 def code_failed(message: str) -> bool:
-    """Whether the same message says that the user's code has failed. Clients of earlier versions do not report that."""
-    content = _content(message)
+    """Whether a client's last message says that the user's code has failed. Earlier versions do not report that."""
+    content = _parse_message(message)
     return content.get("codeFailed") is True and content.get("final") is None
 
 
 def rounds_sent(message: str) -> str | None:
-    """Reads from the same message for which rounds the client has sent an update. Earlier versions do not say that."""
-    return _rounds(_content(message).get("sent"))
+    """Reads from a client's last message for which rounds it has sent an update. Earlier versions do not say that."""
+    return _valid_rounds(_parse_message(message).get("sent"))
 
 
 def rounds_so_far(message: str) -> str | None:
-    """Reads the same from the message that a client has left if it was stopped or killed before the job's end."""
-    return _rounds(_content(message).get("sentSoFar"))
+    """Like `rounds_sent`, for the message of a client that was stopped or killed before the job's end."""
+    return _valid_rounds(_parse_message(message).get("sentSoFar"))
 
 
 def settings_to_raise(message: str) -> str:
     """Reads the message of a client whose job does not fit. Returns, for example, "state.size in the site file to 3Gi",
     or "" for any other message."""
-    needs = _content(message).get("needs")
+    needs = _parse_message(message).get("needs")
     settings = {"memory": "spec.silos[].resources.limits.memory", "volume": "state.size in the site file"}
     return " and ".join(
         f"{setting} to {needs[name]}"
@@ -100,11 +108,11 @@ def settings_to_raise(message: str) -> str:
     )
 
 
-def _rounds(rounds: object) -> str | None:
+def _valid_rounds(rounds: object) -> str | None:
     return rounds if isinstance(rounds, str) and re.fullmatch(r"([0-9]{1,9} of )?[0-9,-]{0,2000}", rounds) else None
 
 
-def _content(message: str) -> dict[str, Any]:
+def _parse_message(message: str) -> dict[str, Any]:
     """Parses the message. The user's code may have written anything into it, so other text counts as empty."""
     try:
         content = json.loads(message)
@@ -113,7 +121,7 @@ def _content(message: str) -> dict[str, Any]:
     return content if isinstance(content, dict) else {}
 
 
-def _condition(round_: int | None) -> Condition:
+def _finished_condition(round_: int | None) -> Condition:
     if round_ is not None:
         return Condition(FINISHED, "True", MODEL_KEPT, f"the final model, of round {round_}, is in the state volume")
     return Condition(FINISHED, "False", NOT_YET, "the job has not ended")

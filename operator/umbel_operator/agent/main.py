@@ -83,21 +83,21 @@ async def _take_part(
 ) -> None:
     """Runs the agent until the silo is removed from the hub. In a pod it then waits to join again, because a pod that
     ends would only be restarted. If another agent of the silo takes over, this one waits until that one has ended."""
-    again = True
+    keeps_going = True
     access = HubAccess(options, opened, site)
-    while again:
+    while keeps_going:
         async with contextlib.AsyncExitStack() as stack:
-            held, tokens = await access.open()
-            stack.callback(held.close)
+            credentials, tokens = await access.open()
+            stack.callback(credentials.close)
             entrance = tokens.entrance() if isinstance(tokens, JoinedToken) else None
             await stack.enter_async_context(opened.outlet(site, entrance=entrance is not None))
             if entrance is not None:
-                held.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, entrance))
-            api = held.client()
+                credentials.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, entrance))
+            api = credentials.client()
             stack.push_async_callback(api.close)
-            opened.belongs_to(held.read())
+            opened.belongs_to(credentials.read())
             holder = f"{socket.gethostname()}-{os.getpid()}"
-            identity = AgentIdentity(held.read().namespace, holder, version("umbel-operator"))
+            identity = AgentIdentity(credentials.read().namespace, holder, version("umbel-operator"))
             approvals = ApprovalQueue(opened.approvals if site.policy.approval == "Manual" else None, audit)
             context = AgentContext(
                 api, opened.backend, site, approvals, endpoint.metrics, opened.privacy, opened.record
@@ -110,7 +110,7 @@ async def _take_part(
                 endpoint.agent = None
             if agent.successor:
                 await heartbeat.wait_until_free(api, identity.namespace)
-        again = rejoined or opened.silo is not None or bool(agent.successor)
+        keeps_going = rejoined or opened.silo is not None or bool(agent.successor)
 
 
 async def _listen(endpoint: HealthEndpoint, address: tuple[str, int]) -> web.AppRunner:

@@ -82,8 +82,9 @@ WORDS = {
     APPROVAL_OUTDATED: "the job was changed after the silo's administrator had approved it",
     DENIED: "the silo's administrator denied it",
 }
+# The reasons with which the site file allows a job, so that only the administrator's answer is left to decide.
 TO_BE_ASKED = (ALLOWED, APPROVAL_PENDING, APPROVAL_OUTDATED, DENIED)
-_STANDINGS = {"Denied": DENIED, "Changed": APPROVAL_OUTDATED, "Waiting": APPROVAL_PENDING}
+_REASON_BY_APPROVAL_STATE = {"Denied": DENIED, "Changed": APPROVAL_OUTDATED, "Waiting": APPROVAL_PENDING}
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,14 +130,26 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
         return Decision(CLIENT_NOT_ALLOWED, f"{text} is none of {', '.join(patterns) or 'nothing'}")
     if client.algorithm and not _matches(client.algorithm, policy.algorithms):  # in a request that was stored earlier
         return Decision(CLIENT_NOT_ALLOWED, f"{client.algorithm} is not in policy.algorithms")
-    if policy.require_digest and not _PINNED.search(client.image):
+    if policy.require_digest and not _IMAGE_DIGEST.search(client.image):
         return Decision(IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change")
-    checks = (_server, _dataset, _earlier_job, _resources, _demands, _terms, _preparation, _analysis)
-    refusals = (check(client, site) for check in checks)
-    return next(filter(None, refusals), None) or _approval(client, site, answers)
+    # Each check returns a refusal, or None. The later ones rely on a known dataset and on valid terms.
+    for check in (
+        _check_server,
+        _check_dataset,
+        _check_earlier_job,
+        _check_resources,
+        _check_deadline_and_minimums,
+        _check_terms,
+        _check_preparation,
+        _check_analysis,
+    ):
+        refusal = check(client, site)
+        if refusal is not None:
+            return refusal
+    return _decide_by_approval(client, site, answers)
 
 
-_PINNED = re.compile(r"@sha256:[0-9a-f]{64}$")
+_IMAGE_DIGEST = re.compile(r"@sha256:[0-9a-f]{64}$")
 
 
 def _allows_code(client: FederatedClient, site: SiteFile) -> bool:
@@ -148,27 +161,28 @@ def _allows_code(client: FederatedClient, site: SiteFile) -> bool:
 
 def _allows_script(script: ScriptCommand, pattern: str) -> bool:
     """A pattern is compared with the filled command. But ``{key}`` in it allows any value of that key of `config`."""
-    marks = {key: f"%{key}%" for key in script.values if f"{{{key}}}" in pattern}  # which need no quotes
+    # Such a key gets the same mark in the pattern and in the command. A mark needs no quotes in a command line.
+    marks = {key: f"%{key}%" for key in script.values if f"{{{key}}}" in pattern}
     for key, mark in marks.items():
         pattern = pattern.replace(f"{{{key}}}", mark)
     return fnmatchcase(script._replace(values={**script.values, **marks}).filled().line, pattern)
 
 
-def _server(client: FederatedClient, site: SiteFile) -> Decision | None:
-    """A host name is refused too, because whoever owns it can lead it to any address."""
+def _check_server(client: FederatedClient, site: SiteFile) -> Decision | None:
+    """Allows only the addresses of `policy.servers`. A host name is refused: its owner can point it anywhere."""
     allowed = site.policy.servers
     if not allowed or client.server is None:
         return None
     with contextlib.suppress(ValueError):
-        found = routes.address(client.server)
-        if found is not None:
-            ranges = (one.cidr for one in allowed if not one.ports or found.port in one.ports)
-            if any(ip_address(found.host) in ip_network(cidr, strict=False) for cidr in ranges):
+        address = routes.address(client.server)
+        if address is not None:
+            ranges = (rule.cidr for rule in allowed if not rule.ports or address.port in rule.ports)
+            if any(ip_address(address.host) in ip_network(cidr, strict=False) for cidr in ranges):
                 return None
     return Decision(SERVER_NOT_ALLOWED, f"{client.server.url} is not an IP address and port of policy.servers")
 
 
-def _dataset(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_dataset(client: FederatedClient, site: SiteFile) -> Decision | None:
     dataset = site.datasets.get(client.dataset)
     if dataset is None:
         return Decision(UNKNOWN_DATASET, client.dataset)
@@ -181,38 +195,38 @@ def _may_use(job: JobReference, dataset: SiteDataset) -> bool:
     return _matches(job.namespace, dataset.namespaces) and _matches(job.name, dataset.jobs)
 
 
-def _earlier_job(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_earlier_job(client: FederatedClient, site: SiteFile) -> Decision | None:
     """Checks whether the job may continue the earlier one, whose state may reveal any data that it could read."""
     earlier = client.continues
     if earlier is None:
         return None
-    closed = [
+    forbidden = [
         name
         for name, dataset in site.datasets.items()
         if _may_use(earlier, dataset) and not _may_use(client.job, dataset)
     ]
-    return Decision(CONTINUING_NOT_ALLOWED, f"{earlier.name} may use {closed[0]}") if closed else None
+    return Decision(CONTINUING_NOT_ALLOWED, f"{earlier.name} may use {forbidden[0]}") if forbidden else None
 
 
-def _resources(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_resources(client: FederatedClient, site: SiteFile) -> Decision | None:
     try:
-        over = over_ceiling(client, site.pods.ceilings)
-        if over is None and site.slurm is not None:
-            over = over_in_all(client, site.pods)
-        wanted = allocation(client, site.pods)
+        exceeded = over_ceiling(client, site.pods.ceilings)
+        if exceeded is None and site.slurm is not None:
+            exceeded = over_in_all(client, site.pods)
+        requested = allocation(client, site.pods)
         in_pod = site.container is not None or (site.slurm is None and site.process is None)  # or in one container
-        if over is None and in_pod and wanted.tasks > 1:
-            if (wanted.nodes or 1) > 1 or wanted.tasks > MAX_POD_TASKS:
-                return Decision(SINGLE_TASK_ONLY, f"tasks: {wanted.tasks}, nodes: {wanted.nodes or 1}")
-            over = over_in_pod(client, site.pods)
+        if exceeded is None and in_pod and requested.tasks > 1:
+            if (requested.nodes or 1) > 1 or requested.tasks > MAX_POD_TASKS:
+                return Decision(SINGLE_TASK_ONLY, f"tasks: {requested.tasks}, nodes: {requested.nodes or 1}")
+            exceeded = over_in_pod(client, site.pods)
     except ValueError as error:
         return Decision(INVALID, f"resources: {error}")
-    if over is not None:
-        return Decision(OVER_CEILING, f"{over}: at most {site.pods.ceilings[over]}")
+    if exceeded is not None:
+        return Decision(OVER_CEILING, f"{exceeded}: at most {site.pods.ceilings[exceeded]}")
     return None
 
 
-def _demands(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_deadline_and_minimums(client: FederatedClient, site: SiteFile) -> Decision | None:
     policy = site.policy
     if policy.max_seconds is not None and client.deadline > policy.max_seconds:
         return Decision(TOO_LONG, f"{client.deadline} s, at most {policy.max_seconds}")
@@ -222,56 +236,59 @@ def _demands(client: FederatedClient, site: SiteFile) -> Decision | None:
     return None
 
 
-def _terms(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_terms(client: FederatedClient, site: SiteFile) -> Decision | None:
     try:
         terms = job_terms.read(client.terms) if client.terms else None
     except ValueError as error:
         return Decision(INVALID_TERMS, str(error))
     if terms is not None:
-        wrong = list(job_terms.contradictions(client, terms))
-        if wrong:
-            return Decision(INVALID_TERMS, ", ".join(wrong))
-    least = site.policy.privacy
+        contradictions = list(job_terms.contradictions(client, terms))
+        if contradictions:
+            return Decision(INVALID_TERMS, ", ".join(contradictions))
+    required = site.policy.privacy
     budget = site.datasets[client.dataset].budget
-    level, noise = ("", None) if terms is None else (terms.secure_aggregation, terms.noise)
-    if job_terms.LEVELS.index(level) < job_terms.LEVELS.index(least.secure_aggregation or ""):
-        return Decision(PRIVACY_TOO_WEAK, f"secureAggregation {level or 'none'}, at least {least.secure_aggregation}")
+    level = "" if terms is None else terms.secure_aggregation
+    noise = None if terms is None else terms.noise
+    if job_terms.LEVELS.index(level) < job_terms.LEVELS.index(required.secure_aggregation or ""):
+        return Decision(
+            PRIVACY_TOO_WEAK, f"secureAggregation {level or 'none'}, at least {required.secure_aggregation}"
+        )
     if budget is not None and (noise is None or not budget.accepts(noise.unit)):
         return Decision(PRIVACY_TOO_WEAK, f"{client.dataset} needs differentialPrivacy with unit {budget.unit}")
-    if terms is not None and terms.by_silo and not least.allow_results_by_silo:
+    if terms is not None and terms.by_silo and not required.allow_results_by_silo:
         return Decision(BY_SILO_NOT_ALLOWED, "spec.results.bySilo needs policy.privacy.allowResultsBySilo")
-    if terms is not None and least.pins is not None:
-        fault = job_terms.unpinned(client.silo, terms, least.pins)
+    if terms is not None and required.pins is not None:
+        fault = job_terms.unpinned(client.silo, terms, required.pins)
         if fault:
             return Decision(PEERS_NOT_PINNED, fault)
     return None
 
 
-def _preparation(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_preparation(client: FederatedClient, site: SiteFile) -> Decision | None:
     """The object that answers a preparation's questions is a client too. Umbel's usual preparations need no entry."""
     if not client.terms:
         return None
     terms = job_terms.read(client.terms)
     if not terms.preparing_silos:
         return None
-    asked = terms.of_preparation().client
-    if asked == USUAL_APP["client"] or _matches(asked, site.policy.clients):
+    module = terms.of_preparation().client
+    if module == USUAL_APP["client"] or _matches(module, site.policy.clients):
         return None
-    return Decision(CLIENT_NOT_ALLOWED, f"{asked} is none of {', '.join(site.policy.clients) or 'nothing'}")
+    return Decision(CLIENT_NOT_ALLOWED, f"{module} is none of {', '.join(site.policy.clients) or 'nothing'}")
 
 
-def _analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
+def _check_analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
     if not client.terms:
         return None
     terms = job_terms.read(client.terms)
     analysis = terms.analysis
     if analysis is None:
         return None
-    least = site.policy.privacy
-    if rules_on_sum(terms) and not least.allow_rules_on_sum:
+    required = site.policy.privacy
+    if rules_on_sum(terms) and not required.allow_rules_on_sum:
         return Decision(PRIVACY_TOO_WEAK, "rulesApplyTo Sum needs policy.privacy.allowRulesOnSum")
-    if silo_minimum(terms) < least.min_silo_rows:
-        return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {least.min_silo_rows}")
+    if silo_minimum(terms) < required.min_silo_rows:
+        return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {required.min_silo_rows}")
     table = site.datasets[client.dataset].table
     refusal = f"datasets.{client.dataset} has no table" if table is None else table.refusal(analysis)
     if refusal is None and not site.datasets[client.dataset].has_location:
@@ -286,13 +303,13 @@ def _peers_pinned(client: FederatedClient, site: SiteFile) -> bool | None:
     return site.policy.privacy.pins is not None if masks else None
 
 
-def _approval(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
+def _decide_by_approval(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
     if site.policy.approval == "Auto":
         return Decision(ALLOWED, "the policy approves automatically", pinned=_peers_pinned(client, site))
-    stands = approval_state(request_of(client), answers)
-    if stands == "Approved":
+    state = approval_state(request_of(client), answers)
+    if state == "Approved":
         return Decision(ALLOWED, f"approved by {answers[client.name].by}", pinned=_peers_pinned(client, site))
-    return Decision(_STANDINGS[stands])
+    return Decision(_REASON_BY_APPROVAL_STATE[state])
 
 
 def _matches(text: str, patterns: Iterable[str]) -> bool:

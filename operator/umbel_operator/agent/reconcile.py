@@ -73,6 +73,7 @@ def reconcile(
     `PrivacyFile`, without which the client of a job with terms does not run. ``has_place``: see `worker.Places`.
     """
     accepted = client.condition(ACCEPTED).get("status")
+    # The job has ended, and the silo had refused it or refuses it now.
     if client.desired == "Finished" and accepted and (accepted != "True" or not decision.allowed):
         return _plan_after_the_end(client, managed, clocks)
     if not decision.allowed:
@@ -88,23 +89,26 @@ def reconcile(
             managed.make_key(draft)
             return ClientPlan(tuple(draft.actions), None, draft.again)
         fault = _install_certificate(client, key, managed, privacy, clocks.now, draft)
-        if client.terms and not managed.state_id and fault is None and client.desired == "Running" and client.server:
+        can_start = fault is None and client.desired == "Running" and client.server
+        # The grant of a job with terms is bound to one state, so the state has to exist before the first start.
+        if client.terms and not managed.state_id and can_start:
             managed.make_state(draft)
             return ClientPlan(tuple(draft.actions), None, GOING_SECONDS / 10)
         request = identity.request(key, request, client.certificate, clocks.now)
     stage = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
-    if (client.terms and not privacy) or not has_place:
+    lacks_grant = client.terms and not privacy
+    if lacks_grant or not has_place:
         stage = replace(stage, runs=False)
     diagnosis = _start_or_stop(client, managed, fault, stage, clocks, draft)
     ready = diagnosis.ready
-    failure = _failure(client, diagnosis, clocks.now, draft)
+    failure = _failure_to_report(client, diagnosis, clocks.now, draft)
     if not has_place:
         ready = Condition(READY, "False", WAITING_FOR_TURN, "the silo runs as many clients as its policy allows")
     draft.look_again(stage.again)
     reason = EARLIER_DEADLINE if isinstance(decision, EarlierDeadline) else decision.reason
-    status = _status(
+    status = _status_if_changed(
         client,
-        (Condition(ACCEPTED, "True", reason, decision.message), ready, stage.finished, *_peers(decision)),
+        (Condition(ACCEPTED, "True", reason, decision.message), ready, stage.finished, *_peer_conditions(decision)),
         request,
         stage.final_round,
         clocks.now,
@@ -137,15 +141,19 @@ def plan_error_report(client: FederatedClient, condition: Condition, now: float)
         for type_ in (ACCEPTED, FINISHED, PEERS_PINNED)
         if type_ in before
     ]
-    final = (client.status.get("finalModel") or {}).get("round")
+    final_round = (client.status.get("finalModel") or {}).get("round")
     request = client.status.get("certificateRequest") or ""
-    return ClientPlan(status=_status(client, (*unchanged, condition), request, final, now, _reported(client)))
+    return ClientPlan(
+        status=_status_if_changed(
+            client, (*unchanged, condition), request, final_round, now, _last_reported_failure(client)
+        )
+    )
 
 
-# ---- pieces
+# ---- the steps of a plan
 
 
-def _peers(decision: Decision) -> list[Condition]:
+def _peer_conditions(decision: Decision) -> list[Condition]:
     if decision.pinned is None:
         return []
     if decision.pinned:
@@ -157,14 +165,14 @@ def _plan_refusal(client: FederatedClient, decision: Decision, managed: ManagedC
     """Stops the client. Its state stays, because the policy may change."""
     draft = Draft()
     managed.stop(draft)
-    final = (client.status.get("finalModel") or {}).get("round")
+    final_round = (client.status.get("finalModel") or {}).get("round")
     finished = client_stage(replace(client, desired="Suspended"), None, clocks, runs=False).finished
     conditions = (
         Condition(ACCEPTED, "False", decision.reason, decision.message),
         Condition(READY, "False", decision.reason, decision.message),
         finished,
     )
-    status = _status(client, conditions, "", final, clocks.now)
+    status = _status_if_changed(client, conditions, "", final_round, clocks.now)
     return ClientPlan(tuple(draft.actions), status, GOING_SECONDS if managed.has_remains else decision.again)
 
 
@@ -181,8 +189,10 @@ def _plan_after_the_end(client: FederatedClient, managed: ManagedClient, clocks:
 def _install_certificate(
     client: FederatedClient, key: identity.PrivateKey, managed: ManagedClient, privacy: str, now: float, draft: Draft
 ) -> str | None:
-    """Plans to store the certificate beside the key. Returns None if it can be used, "" if there is none, else its
-    fault."""
+    """Plans to store the certificate beside the key.
+
+    Returns None if it can be used, "" if the hub has not signed one yet, and otherwise what is wrong with it.
+    """
     draft.look_again(_seconds_until(identity.renew_at(client.certificate), now))
     if not client.certificate:
         return ""
@@ -230,28 +240,29 @@ def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
     if state.waits_for_node:
         return not_ready("Unschedulable", "no node of the silo takes the pod for its snapshot yet", LOOK_SECONDS)
     if state.fault.is_temporary:
-        words = "the silo cannot query its database now, and keeps trying; the agent's log says why"
-        return not_ready(DATABASE_UNREACHABLE, words, LOOK_SECONDS)
+        message = "the silo cannot query its database now, and keeps trying; the agent's log says why"
+        return not_ready(DATABASE_UNREACHABLE, message, LOOK_SECONDS)
     return failed(SNAPSHOT_FAILED, "the silo cannot take a snapshot of its data; the agent's log says why", DATA)
 
 
-def _reported(client: FederatedClient) -> Failure | None:
+def _last_reported_failure(client: FederatedClient) -> Failure | None:
     return Failure.read(client.status.get("failure"))
 
 
-def _failure(client: FederatedClient, diagnosis: Diagnosis, now: float, draft: Draft) -> Failure | None:
+def _failure_to_report(client: FederatedClient, diagnosis: Diagnosis, now: float, draft: Draft) -> Failure | None:
     """A failure stays in the status until the client runs again, and so also after the job's end."""
-    failure = diagnosis.failure or _reported(client)
+    failure = diagnosis.failure or _last_reported_failure(client)
     if failure is None or diagnosis.ready.status != "True":
         return failure
+    # The client runs again. Only a lack of memory stays in the status, until it has run for `RECOVERED_SECONDS`.
     before = client.condition(READY)
-    left = RECOVERED_SECONDS
+    seconds_left = RECOVERED_SECONDS
     if before.get("status") == "True":
         with contextlib.suppress(ValueError):  # the hub may have stored any text
-            left -= now - seconds(before.get("lastTransitionTime", ""))
-    if failure.reason != MEMORY or left <= 0:
+            seconds_left -= now - seconds(before.get("lastTransitionTime", ""))
+    if failure.reason != MEMORY or seconds_left <= 0:
         return None
-    draft.look_again(left)
+    draft.look_again(seconds_left)
     return failure
 
 
@@ -265,11 +276,11 @@ def _waiting_condition(client: FederatedClient, fault: str | None) -> Condition 
     return None
 
 
-def _status(
+def _status_if_changed(
     client: FederatedClient,
     conditions: Iterable[Condition],
     request: str,
-    final: int | None,
+    final_round: int | None,
     now: float,
     failure: Failure | None = None,
 ) -> Object | None:
@@ -280,24 +291,26 @@ def _status(
     }
     if request:
         status["certificateRequest"] = request
-    if final is not None:
-        status["finalModel"] = {"round": final}
+    if final_round is not None:
+        status["finalModel"] = {"round": final_round}
     # The CRD of a hub older than 0.4 drops the failure, which is no reason to write it again and again.
-    if "failure" not in client.status and _same(status, client.status):
+    if "failure" not in client.status and _is_same_status(status, client.status):
         return None
     if failure is not None:
         status["failure"] = failure.as_json()
-    return None if _same(status, client.status) else status
+    return None if _is_same_status(status, client.status) else status
 
 
-def _same(status: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
+def _is_same_status(status: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
     def by_type(conditions: Iterable[Mapping[str, Any]] | None) -> list[Mapping[str, Any]]:
         return sorted(conditions or (), key=lambda entry: str(entry.get("type")))
 
-    def rest(of: Mapping[str, Any]) -> dict[str, Any]:
-        return {key: value for key, value in of.items() if key != "conditions"}
+    def without_conditions(fields: Mapping[str, Any]) -> dict[str, Any]:
+        return {key: value for key, value in fields.items() if key != "conditions"}
 
-    return rest(status) == rest(before) and by_type(status["conditions"]) == by_type(before.get("conditions"))
+    if without_conditions(status) != without_conditions(before):
+        return False
+    return by_type(status["conditions"]) == by_type(before.get("conditions"))
 
 
 def _seconds_until(moment: float | None, now: float) -> float | None:

@@ -14,23 +14,27 @@ def effective(client: FederatedClient, pods: Pods) -> dict[str, dict[str, str]]:
     """Returns the requests and limits of the client's container. Every resource with a ceiling gets a limit, and no
     request exceeds its limit. A limit of 0 counts as none, since Kubernetes would not limit the resource at all. Raises
     ValueError for an invalid quantity."""
-    asked = {resource: str(value) for resource, value in (client.resources.get("requests") or {}).items()}
-    given = {
-        r: str(value) for r, value in (client.resources.get("limits") or {}).items() if _extended(r) or parse(value)
+    requested = {resource: str(value) for resource, value in (client.resources.get("requests") or {}).items()}
+    job_limits = {
+        resource: str(value)
+        for resource, value in (client.resources.get("limits") or {}).items()
+        if _is_device(resource) or parse(value)
     }
-    limits = dict(given)
+    limits = dict(job_limits)
+    # A default limit is raised to what the job requests.
     for resource, value in pods.defaults.limits.items():
-        limits.setdefault(resource, larger(value, asked.get(resource)))
+        limits.setdefault(resource, larger(value, requested.get(resource)))
+    # A ceiling stands in for a missing limit, and caps a default. The policy checks the job's own limits against it.
     for resource, value in pods.ceilings.items():
-        if resource not in limits and not _extended(resource):
+        if resource not in limits and not _is_device(resource):
             limits[resource] = value
-        elif resource in limits and resource not in given:
+        elif resource in limits and resource not in job_limits:
             limits[resource] = smaller(limits[resource], value)
     for resource, value in pods.defaults.requests.items():
-        asked.setdefault(resource, value)
-    requests = {resource: smaller(value, limits.get(resource)) for resource, value in asked.items()}
+        requested.setdefault(resource, value)
+    requests = {resource: smaller(value, limits.get(resource)) for resource, value in requested.items()}
     for resource in requests:
-        if resource in asked and _extended(resource):  # Kubernetes requires the two to be equal
+        if resource in requested and _is_device(resource):  # Kubernetes requires the two to be equal
             limits.setdefault(resource, requests[resource])
     return {"requests": requests, "limits": limits}
 
@@ -49,6 +53,6 @@ def whole_cpus(limits: Mapping[str, str]) -> int:
     return max(1, int(parse(limits["cpu"]))) if "cpu" in limits else 1
 
 
-def _extended(resource: str) -> bool:
+def _is_device(resource: str) -> bool:
     """Whether this is a device such as nvidia.com/gpu. A client gets only the devices that the job asks for."""
     return "/" in resource

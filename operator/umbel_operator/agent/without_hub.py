@@ -24,7 +24,7 @@ LOOK_SECONDS = 10.0
 
 async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
     """Runs until ``listed`` is set, which means that the hub has listed all its clients."""
-    unchecked: set[str] = set()
+    unchecked: set[str] = set()  # the clients without a stored request; each is logged once
     await _wait(listed, UNANSWERED_SECONDS)
     while not listed.is_set():
         with contextlib.suppress(BackendError):  # it was logged, and the next look tries again
@@ -33,14 +33,14 @@ async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
                 request = context.approvals.request(name)
                 if request:
                     with contextlib.suppress(BackendError):  # the trouble may be this client's alone
-                        await _check(context, request)
+                        await _stop_if_refused(context, request)
                 elif name not in unchecked:
                     unchecked.add(name)
                     logs.warning("goes on; the policy is applied to it as soon as the hub answers", client=name)
         await _wait(listed, LOOK_SECONDS)
 
 
-async def _check(context: AgentContext, request: ApprovalRequest) -> None:
+async def _stop_if_refused(context: AgentContext, request: ApprovalRequest) -> None:
     """Stops the client if it may not run. Its state stays."""
     site = context.site
     client = client_of(request, site.silo)

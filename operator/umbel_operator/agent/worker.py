@@ -55,14 +55,12 @@ class Places:
 
     The hub knows the limit, and admits jobs in order. The agent counts as well, because the silo decides what runs in
     it.
-
-    The clients that run, or are about to, by their names.
     """
 
     def __init__(self) -> None:
-        self._taken: set[str] = set()
-        self._unseen: set[str] = set()
-        self._waiting: dict[str, Callable[[], None]] = {}
+        self._taken: set[str] = set()  # the names of the clients that run, or are about to
+        self._unseen: set[str] = set()  # those not yet observed, each of which may be running
+        self._waiting: dict[str, Callable[[], None]] = {}  # how to wake each client that waits for a place
 
     def expect(self, name: str) -> None:
         """Keeps a place for a client until it has been observed, because an earlier agent may have started it."""
@@ -71,7 +69,7 @@ class Places:
     def take(self, name: str, limit: int | None, wake: Callable[[], None], *, runs: bool) -> bool:
         """Returns whether the client has a place. If not, ``wake`` is called when one may be free. A client that
         ``runs`` is never stopped for the limit."""
-        self._seen(name)
+        self._mark_observed(name)
         if runs or name in self._taken or limit is None or len(self._taken | self._unseen) < limit:
             self._taken.add(name)
             return True
@@ -79,12 +77,12 @@ class Places:
         return False
 
     def give_back(self, name: str) -> None:
-        self._seen(name)
+        self._mark_observed(name)
         if name in self._taken:
             self._taken.remove(name)
             self._wake_all()
 
-    def _seen(self, name: str) -> None:
+    def _mark_observed(self, name: str) -> None:
         self._waiting.pop(name, None)
         if name in self._unseen:
             self._unseen.remove(name)
@@ -122,10 +120,10 @@ class Worker:
         self._nothing_left = False
         self._changed = asyncio.Event()
         self._pauses = Backoff(longest=LONGEST_PAUSE)
-        self._trouble_since: float | None = None
+        self._failing_since: float | None = None
         self._finished_since: float | None = None
         self._pending_seconds = 0.0
-        self._pending_seen: float | None = None
+        self._last_seen_pending: float | None = None
         self._logged_outcome: Outcome | None = None
         context.places.expect(name)
 
@@ -145,13 +143,17 @@ class Worker:
         self._changed.set()
 
     def update(self, obj: kube.Object | None, *, listed: bool = False) -> None:
-        """Takes over the FederatedClient as the hub has it now; None if it is gone. Wakes nobody if this is the agent's
-        own write, or an older version. ``listed``: it comes from a new list, which is right although its version is
-        lower, because the hub's storage may have been restored from a backup."""
+        """Stores the FederatedClient as the hub has it now, and wakes the loop. ``obj`` is None if it is gone.
+
+        The agent's own write and older versions are ignored. ``listed``: the object comes from a new list. Then it is
+        accepted even with a lower version, because the hub's storage may have been restored from a backup.
+        """
         if obj is not None and "deletionTimestamp" in obj["metadata"]:
             obj = None
-        if obj is not None and self._obj is not None and not (_differ if listed else _newer)(obj, self._obj):
-            return
+        if obj is not None and self._obj is not None:
+            has_changed = _differ(obj, self._obj) if listed else _newer(obj, self._obj)
+            if not has_changed:
+                return
         if obj is not None or self._obj is not None:
             self._obj = obj
             self._nothing_left = False
@@ -172,7 +174,7 @@ class Worker:
                 await asyncio.sleep(SETTLE_SECONDS)
 
     async def _guarded_reconcile(self) -> tuple[float | None, float | None]:
-        """Returns the pause after a failed reconcile, or else the seconds until the next look."""
+        """Returns (the pause, None) after a failed reconcile, and else (None, the seconds until the next one)."""
         metrics = self._context.metrics
         try:
             with metrics.reconcile_seconds.labels("FederatedClient").time():
@@ -180,9 +182,9 @@ class Worker:
         except (kube.ApiError, AccessError) as error:
             metrics.errors.labels("FederatedClient", "Hub").inc()
             logs.warning("the status could not be reported to the hub", client=self.name, error=str(error))
-        except BackendError as trouble:
+        except BackendError as error:
             metrics.errors.labels("FederatedClient", "Silo").inc()
-            logs.warning("a reconcile failed", client=self.name, reason=trouble.reason)
+            logs.warning("a reconcile failed", client=self.name, reason=error.reason)
         except Exception:
             metrics.errors.labels("FederatedClient", "Program").inc()
             logs.error("a reconcile failed because of a bug in the agent", trace=True, client=self.name)
@@ -215,12 +217,12 @@ class Worker:
             return again
         try:
             plan = await self._observe_and_act(client)
-        except BackendError as trouble:
-            plan = self._error_plan(client, trouble)
+        except BackendError as error:
+            plan = self._plan_after_error(client, error)
             if plan.status is not None:
                 await self._report(obj, plan.status)
             raise
-        self._trouble_since = None
+        self._failing_since = None
         if plan.status is not None:
             await self._report(obj, plan.status)
         return plan.again
@@ -230,10 +232,10 @@ class Worker:
         try:
             managed = await context.backend.observe(self.name, client, context.site)
         except BackendError:
-            self._pending_seen = None  # time that was not observed does not count as pending
+            self._last_seen_pending = None  # time that was not observed does not count as pending
             raise
         await context.approvals.wait_for_answers()
-        clocks = self._clocks(client, managed)
+        clocks = self._advance_clocks(client, managed)
         self._note_snapshot(client, managed)  # first, because the decider starts no client until the record is stored
         decider = Decider(context.site, context.approvals, context.privacy, context.record)
         decision, privacy = await decider.decide(client, managed, clocks.now)
@@ -241,8 +243,9 @@ class Worker:
         # The administrator's alerts also count a job that runs on while its longer deadline waits for an answer.
         reason = decision.refusal if isinstance(decision, EarlierDeadline) else decision.reason
         self.open_job = None if client.desired == "Finished" else OpenJob(reason, expiry)
+        # A trial takes a place too, which matters only to a client that has yet to start.
         trials = await context.backend.count_trials() if context.site.policy.max_clients and not managed.runs else 0
-        has_place = self._place(client, decision, managed, trials)
+        has_place = self._take_place(client, decision, managed, trials)
         plan = reconcile(client, decision, managed, clocks, privacy, has_place=has_place)
         if trials and not has_place:  # no watch reports the end of a trial
             plan = replace(plan, again=min(plan.again or TRIAL_SECONDS, TRIAL_SECONDS))
@@ -257,25 +260,27 @@ class Worker:
             return
         if state.fault is not None and state.agent_run != AGENT_RUN:
             return  # it is about to be tried again
-        outcome = self._logged_outcome = state.outcome
-        where = {"client": self.name, "name": f"datasets.{client.dataset}.database"}
+        outcome = state.outcome
+        self._logged_outcome = outcome
+        log_fields = {"client": self.name, "name": f"datasets.{client.dataset}.database"}
         if isinstance(outcome, TakenSnapshot):
-            logs.info(f"the snapshot has {outcome.rows:,} rows", **where)
+            logs.info(f"the snapshot has {outcome.rows:,} rows", **log_fields)
             if self._context.record is not None:
                 self._context.record.note(entries.snapshot_taken(client, outcome))
         elif outcome.is_temporary or state.is_running:
-            logs.warning("there is no snapshot yet; the agent keeps trying", error=outcome.message, **where)
+            logs.warning("there is no snapshot yet; the agent keeps trying", error=outcome.message, **log_fields)
         else:
-            words = "the snapshot has failed; correct the cause, and restart the agent"
-            logs.error(words, trace=False, error=outcome.message, **where)
+            message = "the snapshot has failed; correct the cause, and restart the agent"
+            logs.error(message, trace=False, error=outcome.message, **log_fields)
 
-    def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient, trials: int) -> bool:
+    def _take_place(self, client: FederatedClient, decision: Decision, managed: ManagedClient, trials: int) -> bool:
         """Returns False if the client would start now, but the silo runs as many clients and trials as it allows."""
         places = self._context.places
-        starts = client.desired == "Running" and client.certificate and client.server
-        if managed.runs or (decision.allowed and starts):
+        can_start = client.desired == "Running" and client.certificate and client.server
+        if managed.runs or (decision.allowed and can_start):
             limit = self._context.site.policy.max_clients
-            return places.take(self.name, limit and limit - trials, self.wake, runs=managed.runs)
+            places_for_clients = limit and limit - trials  # None without a limit
+            return places.take(self.name, places_for_clients, self.wake, runs=managed.runs)
         places.give_back(self.name)
         return True
 
@@ -340,33 +345,35 @@ class Worker:
             if stored["metadata"].get("generation") != obj["metadata"].get("generation"):
                 self._changed.set()  # the watch will report this edit as a version that is known already
 
-    def _clocks(self, client: FederatedClient, managed: ManagedClient) -> Clocks:
+    def _advance_clocks(self, client: FederatedClient, managed: ManagedClient) -> Clocks:
         now = time.monotonic()
         if client.desired != "Finished":
             self._finished_since = None
         elif self._finished_since is None:
             self._finished_since = now
-        waits = client.desired == "Running" and managed.is_pending
-        if not waits:
+        is_pending = client.desired == "Running" and managed.is_pending
+        if not is_pending:
             self._pending_seconds = 0.0
-        elif self._pending_seen is not None:
-            self._pending_seconds += now - self._pending_seen
-        self._pending_seen = now if waits else None
-        wall = time.time()
-        since = None if self._finished_since is None else wall - (now - self._finished_since)
-        return Clocks(wall, since, self._pending_seconds)
+        elif self._last_seen_pending is not None:
+            self._pending_seconds += now - self._last_seen_pending
+        self._last_seen_pending = now if is_pending else None
+        # Durations are measured by the monotonic clock, and handed on as Unix time.
+        unix_now = time.time()
+        finished_since = None if self._finished_since is None else unix_now - (now - self._finished_since)
+        return Clocks(unix_now, finished_since, self._pending_seconds)
 
-    def _error_plan(self, client: FederatedClient, trouble: BackendError) -> ClientPlan:
+    def _plan_after_error(self, client: FederatedClient, error: BackendError) -> ClientPlan:
+        """Plans to report the error to the hub, but only once the backend has been failing for ``error.patience``."""
         now = time.monotonic()
-        self._trouble_since = now if self._trouble_since is None else self._trouble_since
-        if now - self._trouble_since < trouble.patience:
+        self._failing_since = now if self._failing_since is None else self._failing_since
+        if now - self._failing_since < error.patience:
             return ClientPlan()
-        return plan_error_report(client, Condition(READY, "Unknown", trouble.reason, str(trouble)), time.time())
+        return plan_error_report(client, Condition(READY, "Unknown", error.reason, str(error)), time.time())
 
 
 def _unreadable_status(obj: kube.Object) -> kube.Object:
-    words = "the agent does not understand this FederatedClient; it may be older than the hub"
-    conditions = [Condition(type_, "False", INVALID, words) for type_ in (ACCEPTED, READY)]
+    message = "the agent does not understand this FederatedClient; it may be older than the hub"
+    conditions = [Condition(type_, "False", INVALID, message) for type_ in (ACCEPTED, READY)]
     generation = obj["metadata"].get("generation", 1)
     before: list[dict[str, Any]] = client_schema.status_of(obj).get("conditions") or []
     return {"observedGeneration": generation, "conditions": merge(before, conditions, generation, time.time())}
@@ -375,11 +382,12 @@ def _unreadable_status(obj: kube.Object) -> kube.Object:
 def _newer(obj: kube.Object, than: kube.Object) -> bool:
     """Whether ``obj`` is newer than the other version. Resource versions of etcd are growing numbers; if they are not
     numbers, any other version counts as newer."""
-    one = _version(obj)
-    other = _version(than)
-    if obj["metadata"].get("uid") == than["metadata"].get("uid") and one.isdecimal() and other.isdecimal():
-        return int(one) > int(other)
-    return one != other
+    version = _version(obj)
+    other_version = _version(than)
+    is_same_object = obj["metadata"].get("uid") == than["metadata"].get("uid")
+    if is_same_object and version.isdecimal() and other_version.isdecimal():
+        return int(version) > int(other_version)
+    return version != other_version
 
 
 def _differ(one: kube.Object, other: kube.Object) -> bool:

@@ -15,13 +15,15 @@ def describe_comparison(terms: JobTerms, silo: str) -> str:
     baselines = " and ".join(words for name, words in BASELINES.items() if name in terms.comparison.baselines)
     needed = count_needed_silos(terms.min_cohort, by_silo=terms.by_silo)
     if terms.by_silo:
-        seen = "This silo's own values for these models are published under its name."
+        who_sees = "This silo's own values for these models are published under its name."
     elif terms.secure_aggregation:
-        seen = f"That is masked: the hub's server sees only sums over at least {needed} silos, and how many take part."
+        who_sees = (
+            f"That is masked: the hub's server sees only sums over at least {needed} silos, and how many take part."
+        )
     else:
-        seen = "The hub's server sees this silo's own values for these models."
+        who_sees = "The hub's server sees this silo's own values for these models."
     return (
         f"With each evaluation, this silo tells for each metric how far the job's model is from {baselines}, and "
-        f"whether it is better. {seen} For the last model, the hub publishes the mean over at least {needed} silos, "
-        "its interval, and how many have improved. If all or none have, that also tells it of this silo."
+        f"whether it is better. {who_sees} For the last model, the hub publishes the mean over at least {needed} "
+        "silos, its interval, and how many have improved. If all or none have, that also tells it of this silo."
     )

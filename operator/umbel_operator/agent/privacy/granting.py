@@ -41,7 +41,7 @@ class PrivacyClaim:
     state: str
 
     def refusal(self, grants: Grants) -> Decision | None:
-        if grants.states.get(self._job, self.state) != self.state:
+        if grants.states.get(self._job_key, self.state) != self.state:
             return Decision(STATE_LOST, "the state with which it was started is gone")
         budget = self.site.datasets[self.client.dataset].budget
         ledger = self.ledger(grants)
@@ -49,29 +49,32 @@ class PrivacyClaim:
             return None
         if ledger is None:
             return Decision(BUDGET_SPENT, f"{self.client.dataset} has no ledger; see `umbel agent ledger --help`")
-        if self._debit in ledger.debits or ledger.has_room(budget, self._cost(ledger)):
+        if self._debit_key in ledger.debits or ledger.has_room(budget, self._cost(ledger)):
             return None
-        then = rounded_up(ledger.epsilon(budget.delta, self._cost(ledger)))
-        return Decision(BUDGET_SPENT, f"{self.client.dataset} would be at ε {then}, at most {budget.epsilon:g}")
+        epsilon = rounded_up(ledger.epsilon(budget.delta, self._cost(ledger)))
+        return Decision(BUDGET_SPENT, f"{self.client.dataset} would be at ε {epsilon}, at most {budget.epsilon:g}")
 
     def granted(self, grants: Grants, now: float) -> Grants:
         """Changes nothing if the claim is refused, is put off, or was granted before."""
         if self.refusal(grants) is not None or self.is_put_off(grants):
             return grants
         ledger = self.ledger(grants)
-        if ledger is not None and self._debit not in ledger.debits:
-            debit = Debit(job=_title(self.client.job), cost=self._cost(ledger), time=now)
-            grants = grants.with_ledger(self._ledger_name, ledger.debited(self._debit, debit))
-        return grants.with_state(self._job, self.state)
+        if ledger is not None and self._debit_key not in ledger.debits:
+            debit = Debit(job=_qualified_name(self.client.job), cost=self._cost(ledger), time=now)
+            grants = grants.with_ledger(self._ledger_name, ledger.debited(self._debit_key, debit))
+        return grants.with_state(self._job_key, self.state)
 
     def is_put_off(self, grants: Grants) -> bool:
-        """Whether the debit waits for the job's preflight. A client older than 0.4 refuses the file that says so, and
-        gives no reason. Then it gets the usual one."""
+        """Whether the debit waits for the job's preflight.
+
+        A client older than 0.4 refuses a `PrivacyFile` that says so, and reports no failure. For such a client the
+        debit is made at once, and it gets an ordinary file.
+        """
         client = self.client
         ledger = self.ledger(grants)
         too_old = client.condition("Ready").get("reason") == "Refused" and "failure" not in client.status
-        asked = client.preflight and not self.terms.program and not too_old
-        return asked and ledger is not None and self._debit not in ledger.debits
+        may_wait = client.preflight and not self.terms.program and not too_old
+        return may_wait and ledger is not None and self._debit_key not in ledger.debits
 
     def ledger(self, grants: Grants) -> Ledger | None:
         return grants.ledgers.get(self._ledger_name)
@@ -82,14 +85,14 @@ class PrivacyClaim:
         return "" if budget is None else ledger_name(self.client.dataset, budget)
 
     @property
-    def _job(self) -> str:
+    def _job_key(self) -> str:
         return job_key(self.client.name, self.client.job.uid)
 
     @property
-    def _debit(self) -> str:
+    def _debit_key(self) -> str:
         """The key of this job's debit in the ledger. The hub chooses uids, so a job with a known uid but other noise
         settings gets another key, and is debited again."""
-        return digest([self._job, self.state, repr(self.terms.noise)])
+        return digest([self._job_key, self.state, repr(self.terms.noise)])
 
     def order(self, ledger: Ledger) -> float:
         return ledger.order_for(*self._noise_and_budget)
@@ -133,8 +136,8 @@ async def grant(
         starts = decision.allowed and bool(claim.state) and (managed.runs or client.desired == "Running")
 
         def change(stored: Grants) -> Grants:
-            whole = stored if record is None else record.completed(stored)
-            return claim.granted(whole, time.time()) if starts else whole
+            complete = stored if record is None else record.completed(stored)
+            return claim.granted(complete, time.time()) if starts else complete
 
         grants = await update_grants(store, change)
         if record is not None:
@@ -142,11 +145,13 @@ async def grant(
         refusal = claim.refusal(grants)
         if refusal is not None:
             return Decision(refusal.reason, refusal.detail, LOOK_SECONDS), ""
-        return decision, await _file(store, claim, grants, managed) if starts else ""
+        if not starts:
+            return decision, ""
+        return decision, await _make_privacy_file(store, claim, grants, managed)
     except (OSError, kube.ApiError, AccessError, DamagedRecord) as error:
         logs.error("the silo's ledgers or its key cannot be used", client=client.name, error=str(error))
-        words = "the silo's agent cannot use its ledgers or its key; its log says why"
-        raise BackendError(UNREADABLE, words, temporary=True) from None
+        message = "the silo's agent cannot use its ledgers or its key; its log says why"
+        raise BackendError(UNREADABLE, message, temporary=True) from None
 
 
 async def _was_debited(store: PrivacyStore, record: AuditRecord | None, job: JobReference) -> bool:
@@ -154,14 +159,14 @@ async def _was_debited(store: PrivacyStore, record: AuditRecord | None, job: Job
     debited itself."""
     stored = await update_grants(store, lambda unchanged: unchanged)
     ledgers = (stored if record is None else record.completed(stored)).ledgers.values()
-    return any(debit.job == _title(job) for ledger in ledgers for debit in ledger.debits.values())
+    return any(debit.job == _qualified_name(job) for ledger in ledgers for debit in ledger.debits.values())
 
 
-def _title(job: JobReference) -> str:
+def _qualified_name(job: JobReference) -> str:
     return f"{job.namespace}/{job.name}"
 
 
-async def _file(store: PrivacyStore, claim: PrivacyClaim, grants: Grants, managed: ManagedClient) -> str:
+async def _make_privacy_file(store: PrivacyStore, claim: PrivacyClaim, grants: Grants, managed: ManagedClient) -> str:
     client = claim.client
     terms = claim.terms
     key = managed.key

@@ -120,7 +120,9 @@ class Grants(StoredModel):
         return Grants(ledgers={**self.ledgers, name: ledger}, states=self.states)
 
     def with_state(self, job: str, state: str) -> Grants:
-        return Grants(ledgers=self.ledgers, states=dict([*{**self.states, job: state}.items()][-STATES_KEPT:]))
+        states = {**self.states, job: state}
+        newest = list(states.items())[-STATES_KEPT:]
+        return Grants(ledgers=self.ledgers, states=dict(newest))
 
 
 def ledger_name(dataset: str, budget: DatasetBudget) -> str:

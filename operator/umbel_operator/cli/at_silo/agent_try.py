@@ -101,14 +101,7 @@ def try_command(
     if allocation(client, site.pods).tasks > 1:
         _tell("the job has several ranks here; the trial has one, with the resources of one")
     output = TrialOutput()
-    request = TrialRequest(
-        job.model_dump(mode="json", by_alias=True, exclude_unset=True),
-        site.silo,
-        train,
-        keeps=train,
-        needs_digest=share,
-        table=analysis_trial.table_settings(job, site.datasets[client.dataset].table),
-    )
+    request = _make_request(job, site, client.dataset, train=train, share=share)
     trial = Trial(_with_one_task(client), site, request, output.show, _tell)
     try:
         code = state.run(lambda _, place: _run(trial, place, output, share=share))
@@ -123,14 +116,14 @@ def try_command(
     if code or output.metrics is None:
         return _explain_failure(code, output, trial, job)
     if train:
-        _keep(state, client, job, output, share=share)
+        _keep_results(state, client, job, output, share=share)
     else:
         click.echo(f"passed: the job's code runs on {client.dataset}")
     return exit_codes.DONE
 
 
 class TrialOutput:
-    """Prints the output of a trial's process, but for its result and its facts."""
+    """Prints the output of a trial's process. The lines with its result and its facts are parsed, and not printed."""
 
     def __init__(self) -> None:
         self.metrics: dict[int, dict[str, float]] | None = None
@@ -155,7 +148,7 @@ class TrialOutput:
                 with contextlib.suppress(ValueError):  # the job's code can print anything
                     self.facts = TypeAdapter(TrialFacts).validate_json(facts)
             if is_result:
-                self._take(result)
+                self._read_metrics(result)
 
     @property
     def has_model(self) -> bool:
@@ -165,7 +158,7 @@ class TrialOutput:
         if self._unfinished:
             self.show(b"\n")
 
-    def _take(self, result: bytes) -> None:
+    def _read_metrics(self, result: bytes) -> None:
         try:
             self.metrics = trial_messages.read_result(result.decode())
         except ValueError:
@@ -192,6 +185,17 @@ def _allowed_client(manifest: Path, job: FederatedJob, site: SiteFile) -> Federa
             remedy = f"it has {', '.join(site.datasets) or 'none'}; {remedy}"
         raise CliError(f"{manifest}: {decision.message} ({decision.detail}); {remedy}")
     return replace(client, name=f"trial-{time.time_ns() // 1000:x}-{secrets.token_hex(2)}")
+
+
+def _make_request(job: FederatedJob, site: SiteFile, dataset: str, *, train: bool, share: bool) -> TrialRequest:
+    return TrialRequest(
+        job.model_dump(mode="json", by_alias=True, exclude_unset=True),
+        site.silo,
+        train,
+        keeps=train,
+        needs_digest=share,
+        table=analysis_trial.table_settings(job, site.datasets[dataset].table),
+    )
 
 
 def _check_place(state: AgentState, client: FederatedClient) -> None:
@@ -311,7 +315,9 @@ def _check_sharing(client: FederatedClient, job: FederatedJob) -> None:
         raise CliError("--share: this silo only evaluates in the job, and test silos are not compared; omit the option")
 
 
-def _keep(state: AgentState, client: FederatedClient, job: FederatedJob, output: TrialOutput, *, share: bool) -> None:
+def _keep_results(
+    state: AgentState, client: FederatedClient, job: FederatedJob, output: TrialOutput, *, share: bool
+) -> None:
     """Stores the metrics of a whole training, and says what is kept. Raises CliError."""
     name = client.job.name
     if output.is_model_kept:
