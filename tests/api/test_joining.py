@@ -168,7 +168,7 @@ def post(bundle: Path, path: str, body: Any) -> tuple[int, dict[str, Any]]:
     given = joining.read_bundle(bundle)
 
     async def call() -> tuple[int, dict[str, Any]]:
-        context = client._context(fresh(bundle))
+        context = client._make_tls_context(fresh(bundle))
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
         async with (
             aiohttp.ClientSession() as session,

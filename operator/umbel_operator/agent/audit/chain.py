@@ -65,10 +65,10 @@ def read(parts: Parts) -> Chain:
     for part in sorted(parts):
         if not parts[part].endswith("\n"):
             chain.faults.append(f"part {part} is cut short")
-        for place, line in enumerate(parts[part].splitlines(), 1):
-            entry = _checked(line)
+        for line_number, line in enumerate(parts[part].splitlines(), 1):
+            entry = _parse_intact_entry(line)
             if entry is None:
-                chain.faults.append(f"line {place} of part {part} was changed")
+                chain.faults.append(f"line {line_number} of part {part} was changed")
                 continue
             if entry["audit"] == RESUMED and entry["previous"] == seal_of({n: parts[n] for n in parts if n < part}):
                 chain.earlier_faults = chain.earlier_faults + chain.faults
@@ -79,13 +79,14 @@ def read(parts: Parts) -> Chain:
     return chain
 
 
-def _checked(line: str) -> Entry | None:
+def _parse_intact_entry(line: str) -> Entry | None:
     try:
         entry = dict(json.loads(line))
     except (ValueError, TypeError, RecursionError):
         return None
-    whole = entry.keys() >= {"audit", *LINKS} and isinstance(entry["number"], int)
-    return entry if whole and entry["hash"] == _hash({k: v for k, v in entry.items() if k != "hash"}) else None
+    is_complete = entry.keys() >= {"audit", *LINKS} and isinstance(entry["number"], int)
+    hashed_fields = {name: value for name, value in entry.items() if name != "hash"}
+    return entry if is_complete and entry["hash"] == _hash(hashed_fields) else None
 
 
 def _hash(fields: Mapping[str, Any]) -> str:

@@ -47,12 +47,15 @@ def subject_of(entry: Entry) -> Subject:
 def decided(
     request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, site: SiteFile | None = None
 ) -> Entry:
-    """The submitter is the hub's claim, which the silo cannot check. ``site``: it may run other code than the
-    image's, and has two settings that the client follows beside the job's terms."""
+    """Notes a decision about a job. The submitter is the hub's claim, which the silo cannot check.
+
+    With ``site``, the entry also says whether the site runs other code than the image's, and has the two privacy
+    settings that the client follows beside the job's terms.
+    """
     event = ALLOWED if decision.allowed else REFUSED
     entry: Entry = {"audit": event, "reason": decision.reason, "detail": decision.detail}
-    asked = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
-    entry |= {**asked, "fingerprint": request.fingerprint, "submitter_claimed_by_hub": request.submitter or UNKNOWN}
+    fields = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
+    entry |= {**fields, "fingerprint": request.fingerprint, "submitter_claimed_by_hub": request.submitter or UNKNOWN}
     if request.terms:
         entry["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest()
         entry |= {"terms": request.terms} if len(request.terms) <= LONGEST_TERMS else {}
@@ -103,15 +106,15 @@ def ended(job: Mapping[str, Any], final_round: int | None = None, rounds_sent: s
 def without_end(entries: Iterable[Entry], name: str) -> list[Entry]:
     """Returns the last ``allowed`` entry of each job under a FederatedClient's name that is neither ended nor gone."""
     allowed = {}
-    over = set()
+    ended_uids = set()
     for entry in (entry for entry in entries if entry.get("name") == name):
         if entry["audit"] == ALLOWED:
             allowed[entry.get("uid")] = entry
         elif entry["audit"] == ENDED:
-            over.add(entry["uid"])
+            ended_uids.add(entry["uid"])
         elif entry["audit"] == GONE:
             allowed.clear()
-    return [entry for uid, entry in allowed.items() if uid not in over]
+    return [entry for uid, entry in allowed.items() if uid not in ended_uids]
 
 
 def _job(fields: Mapping[str, Any]) -> Entry:

@@ -73,8 +73,8 @@ class AuditRecord:
             await self.save()
         except (DamagedRecord, OSError, kube.ApiError, AccessError) as error:
             if self._fault != str(error):
-                words = "the audit record cannot be written, so no new client starts; those that run go on"
-                logs.error(words, name=self._store.where, error=str(error))
+                message = "the audit record cannot be written, so no new client starts; those that run go on"
+                logs.error(message, name=self._store.where, error=str(error))
             self._fault = str(error)
             return False
         self._fault = ""
@@ -96,22 +96,22 @@ class AuditRecord:
         self._parts = parts
         require_intact(self._chain, self._store)
         if self._intact is not self._chain.entries:
-            self._waiting[:0] = [(entry["time"], chain.content_of(entry)) for entry in self._lost()]
+            self._waiting[:0] = [(entry["time"], chain.content_of(entry)) for entry in self._find_lost_entries()]
             self._intact = self._chain.entries
         return parts
 
-    def _lost(self) -> list[Entry]:
+    def _find_lost_entries(self) -> list[Entry]:
         """Returns the entries that the record no longer has, as after it was restored from an older backup. One is left
         out if the record has a later entry about its subject, which has to stay the last."""
         last = {entries.subject_of(entry): entry for entry in self._chain.entries}
         lost: list[Entry] = []
-        known = set()  # the subjects whose last stored entry has been reached
+        reached = set()  # the subjects whose last stored entry has been reached
         for entry in reversed(self._intact):
             subject = entries.subject_of(entry)
             stored = last.get(subject)
             if stored is not None and (stored["time"] > entry["time"] or _same(stored, entry)):
-                known.add(subject)
-            if subject not in known and entry["audit"] != chain.RESUMED:
+                reached.add(subject)
+            if subject not in reached and entry["audit"] != chain.RESUMED:
                 lost.append(entry)
         return lost[::-1]
 
@@ -135,8 +135,8 @@ class AuditRecord:
 
 
 def unusable() -> BackendError:
-    words = "the silo's audit record is full, damaged or out of reach, so no new client starts; see the agent's log"
-    return BackendError(UNUSABLE, words, temporary=True)
+    message = "the silo's audit record is full, damaged or out of reach, so no new client starts; see the agent's log"
+    return BackendError(UNUSABLE, message, temporary=True)
 
 
 def _same(one: Entry, other: Entry) -> bool:

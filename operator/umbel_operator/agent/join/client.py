@@ -59,7 +59,7 @@ def _proxy(membership: HubMembership) -> contextlib.AbstractAsyncContextManager[
 
 
 async def _call(membership: HubMembership, path: str, body: dict[str, str], now: float) -> HubMembership:
-    context = _context(membership)
+    context = _make_tls_context(membership)
     timeout = aiohttp.ClientTimeout(total=CALL_SECONDS)
     url = membership.url.replace(protocol.SCHEME, "https://", 1) + path
     try:
@@ -68,66 +68,66 @@ async def _call(membership: HubMembership, path: str, body: dict[str, str], now:
             aiohttp.ClientSession(timeout=timeout, middlewares=(without_password, with_hop)) as session,
             session.post(url, json=body, ssl=context, server_hostname=joining.SERVER_NAME, proxy=proxy) as response,
         ):
-            said = await _read_json(response)
+            answer = await _read_json(response)
             status = response.status
             date = response.headers.get("Date")
     except aiohttp.ClientConnectorCertificateError as error:
         raise _trust_error(membership, error.certificate_error, now) from None
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        words = f"{membership.url}: the hub is not reachable ({str(error) or type(error).__name__})"
-        raise JoinError(words, temporary=True) from None
+        message = f"{membership.url}: the hub is not reachable ({str(error) or type(error).__name__})"
+        raise JoinError(message, temporary=True) from None
     fault = clock_fault(date, now)
     if fault is not None:
         raise JoinError(fault, temporary=True)
     if status != 200:
-        reason, message = (_printable(said.get(key)) for key in ("reason", "message"))
-        message = message or f"the hub answered {status}"
+        reason = _printable(answer.get("reason"))
+        message = _printable(answer.get("message")) or f"the hub answered {status}"
         if reason == joining.REMOVED:
             raise Removed(message)
         raise JoinError(f"{reason or status}: {message}", temporary=status == 429 or status >= 500)
     try:
-        found = membership.given(said["certificate"], said["authorities"], said["kubeconfig"])
+        admitted = membership.given(answer["certificate"], answer["authorities"], answer["kubeconfig"])
     except KeyError as error:
         raise JoinError(f"{membership.url}: the hub's answer has no {error.args[0]}; is that a join service?") from None
-    wrong = certificate_fault(found)
-    if wrong is not None:
-        raise JoinError(f"the join certificate that the hub has given cannot be used: {wrong}")
-    return found
+    fault = certificate_fault(admitted)
+    if fault is not None:
+        raise JoinError(f"the join certificate that the hub has given cannot be used: {fault}")
+    return admitted
 
 
 def clock_fault(date: str | None, now: float) -> str | None:
     """Compares this machine's clock with the ``Date`` of the hub's answer. Returns None if they agree."""
     try:
-        theirs = email.utils.parsedate_to_datetime(date or "").timestamp()
+        hub_time = email.utils.parsedate_to_datetime(date or "").timestamp()
     except ValueError:
         return None
-    return skew_fault(theirs, now)
+    return skew_fault(hub_time, now)
 
 
-def skew_fault(theirs: float, now: float) -> str | None:
+def skew_fault(hub_time: float, now: float) -> str | None:
     """Like `clock_fault`, for the hub's time as a number."""
-    if abs(theirs - now) <= CLOCK_SKEW.total_seconds():
+    if abs(hub_time - now) <= CLOCK_SKEW.total_seconds():
         return None
-    early = "slow" if now < theirs else "fast"
-    return f"this machine's clock is {early}: it says {timestamp(now)}, and the hub's {timestamp(theirs)}; set it"
+    direction = "slow" if now < hub_time else "fast"
+    return f"this machine's clock is {direction}: it says {timestamp(now)}, and the hub's {timestamp(hub_time)}; set it"
 
 
 def certificate_fault(membership: HubMembership) -> str | None:
     """Returns why the certificate cannot be this agent's; None if it can."""
     try:
-        found = x509.load_pem_x509_certificate(membership.certificate.encode())
-        issued = joining.issued_by_one_of(found, membership.authorities)
+        certificate = x509.load_pem_x509_certificate(membership.certificate.encode())
+        issued = joining.issued_by_one_of(certificate, membership.authorities)
     except ValueError:
         return "it cannot be read"
-    if found.public_key() != load_key(membership.key.encode()).public_key():
+    if certificate.public_key() != load_key(membership.key.encode()).public_key():
         return "it is for another key"
     expected = joining.agent_id(membership.trust_domain, membership.silo)
-    if joining.names_of(found) != [expected]:
+    if joining.names_of(certificate) != [expected]:
         return f"it is not for {expected} alone"
     return None if issued else "none of the hub's CAs signed it"
 
 
-def _context(membership: HubMembership) -> ssl.SSLContext:
+def _make_tls_context(membership: HubMembership) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_verify_locations(cadata=membership.authorities)
@@ -143,22 +143,22 @@ def _trust_error(membership: HubMembership, error: Exception, now: float) -> Joi
     code = getattr(error, "verify_code", None)
     if code in (NOT_YET_VALID, EXPIRED):
         how = "not valid yet" if code == NOT_YET_VALID else "not valid any more"
-        words = f"the hub's certificate is {how} by this machine's clock, {timestamp(now)}; set the clock"
-        return JoinError(words, temporary=True)
+        message = f"the hub's certificate is {how} by this machine's clock, {timestamp(now)}; set the clock"
+        return JoinError(message, temporary=True)
     return JoinError(
         f"{membership.url}: whoever answers there is not the hub that invited this silo ({error}); "
         "compare the URL, or ask for a new bundle"
     )
 
 
-def _printable(said: object) -> str:
+def _printable(value: object) -> str:
     """Removes control characters and bounds the length, because the text is shown in a terminal."""
-    return "".join(c if c.isprintable() else " " for c in str(said or ""))[:MESSAGE_CHARACTERS]
+    return "".join(c if c.isprintable() else " " for c in str(value or ""))[:MESSAGE_CHARACTERS]
 
 
 async def _read_json(response: aiohttp.ClientResponse) -> dict[str, Any]:
     try:
-        found = json.loads(await response.text())
+        content = json.loads(await response.text())
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return content if isinstance(content, dict) else {}

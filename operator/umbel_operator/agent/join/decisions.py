@@ -80,50 +80,52 @@ def read(text: str, where: str) -> HubMembership:
         ) from None
 
 
-def another_hub(kept: HubMembership, bundle: Bundle, where: str) -> str | None:
+def another_hub(stored: HubMembership, bundle: Bundle, where: str) -> str | None:
     """Returns a message if the bundle is from another hub than the one that the silo has joined. ``where``: where the
     membership is stored."""
-    if (kept.url, kept.trust_domain) == (bundle.url, bundle.trust_domain):
+    if (stored.url, stored.trust_domain) == (bundle.url, bundle.trust_domain):
         return None
     return (
-        f"this silo has joined the hub at {kept.url} ({kept.trust_domain}), so the bundle of the hub at "
+        f"this silo has joined the hub at {stored.url} ({stored.trust_domain}), so the bundle of the hub at "
         f"{bundle.url} ({bundle.trust_domain}) is not used; to switch hubs, remove {where}, and start the agent "
         "again"
     )
 
 
-def may_replace(kept: HubMembership, bundle: Bundle) -> bool:
+def may_replace(stored: HubMembership, bundle: Bundle) -> bool:
     """Whether the bundle is another invitation of this silo by the same hub, which may have got a new address or a new
     CA. Only the hub knows whether it is a newer one."""
-    same_hub = kept.url == bundle.url or kept.authorities == bundle.authorities
-    same_silo = (kept.silo, kept.trust_domain) == (bundle.silo, bundle.trust_domain)
-    return same_hub and same_silo and kept.token_hash != joining.hashed(bundle.token)
+    same_hub = stored.url == bundle.url or stored.authorities == bundle.authorities
+    same_silo = (stored.silo, stored.trust_domain) == (bundle.silo, bundle.trust_domain)
+    return same_hub and same_silo and stored.token_hash != joining.hashed(bundle.token)
 
 
-def decide(kept: HubMembership | None, bundle: Bundle | None, silo: str | None) -> HubMembership:
+def decide(stored: HubMembership | None, bundle: Bundle | None, silo: str | None) -> HubMembership:
     """Returns the membership to go on with. If it has not `joined`, the agent has to join with the bundle. ``silo``:
     the name in the site file, None without one. Raises JoinError.
 
     An agent that has joined goes on as it is, until the hub has accepted another bundle: see `rejoining`.
     """
-    for found, what in ((kept, "this agent has joined"), (bundle, "the bundle is")):
-        if found is not None and silo is not None and found.silo != silo:
-            raise JoinError(f"{what} for silo {found.silo}, the site file for silo {silo}; use the one for this silo")
-    if kept is not None and kept.joined:
-        return kept
+    for source, what in ((stored, "this agent has joined"), (bundle, "the bundle is")):
+        if source is not None and silo is not None and source.silo != silo:
+            raise JoinError(f"{what} for silo {source.silo}, the site file for silo {silo}; use the one for this silo")
+    if stored is not None and stored.joined:
+        return stored
     if bundle is None:
-        if kept is not None and kept.removed:
+        if stored is not None and stored.removed:
             raise AlreadyRemoved(
-                f"another agent has replaced this one, or silo {kept.silo} was removed from the hub; "
+                f"another agent has replaced this one, or silo {stored.silo} was removed from the hub; "
                 "to take part again, join with a new bundle"
             )
         raise JoinError("this silo has not joined: run `umbel agent join BUNDLE`, or name the bundle by --join")
-    used = joining.hashed(bundle.token)
-    if kept is not None and kept.token_hash == used:
-        if kept.removed:
+    token_hash = joining.hashed(bundle.token)
+    if stored is not None and stored.token_hash == token_hash:
+        if stored.removed:
             raise AlreadyRemoved(
-                f"another agent has replaced this one, or silo {kept.silo} was removed from the hub, "
+                f"another agent has replaced this one, or silo {stored.silo} was removed from the hub, "
                 "and this bundle was used; ask for a new one"
             )
-        return kept  # the answer was lost, and the hub knows the key
-    return HubMembership(bundle.silo, bundle.url, bundle.trust_domain, bundle.authorities, new_key().decode(), used)
+        return stored  # the answer was lost, and the hub knows the key
+    return HubMembership(
+        bundle.silo, bundle.url, bundle.trust_domain, bundle.authorities, new_key().decode(), token_hash
+    )

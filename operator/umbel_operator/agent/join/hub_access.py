@@ -54,23 +54,23 @@ async def join_once(store: FileStore, bundle: Bundle) -> HubMembership:
     """Joins the hub that made the bundle, also with a new bundle after an earlier one. Raises JoinError, and
     DirectoryError while an agent runs."""
     password_guard.install(store.proxy_notes())
-    kept = await store.load()
-    joined = kept if kept is not None and kept.joined else None
+    stored = await store.load()
+    joined = stored if stored is not None and stored.joined else None
     if joined is not None and not decisions.may_replace(joined, bundle):
-        other = decisions.another_hub(joined, bundle, store.where)
-        raise JoinError(other or f"silo {joined.silo} has joined already ({store.path}); run its agent")
-    membership = decisions.decide(None if joined else kept, bundle, None)
+        conflict = decisions.another_hub(joined, bundle, store.where)
+        raise JoinError(conflict or f"silo {joined.silo} has joined already ({store.path}); run its agent")
+    membership = decisions.decide(None if joined else stored, bundle, None)
     with contextlib.closing(StateDirectory(store.path.parent)) as state:
         state.hold()
         if joined is None:
             await store.save(membership)  # if the answer is lost, the agent can ask again with the same key
         else:
             membership = await rejoining.candidate(store, bundle)
-        done = await client.join(membership, bundle.token, time.time())
+        admitted = await client.join(membership, bundle.token, time.time())
         rejoining.discard_key_files(state)
-        await store.save(done)
+        await store.save(admitted)
         await store.candidate().clear()
-    return done
+    return admitted
 
 
 class HubAccess:
@@ -92,26 +92,26 @@ class HubAccess:
         if place.directory is not None:
             _note_hub_file(place.directory.path, options.kubeconfig)
         if options.kubeconfig is not None:
-            held = HubCredentials(options.kubeconfig)
+            hub_credentials = HubCredentials(options.kubeconfig)
             if place.silo is not None and options.secret:
-                await _fetch_kubeconfig(place.silo, place.namespace, options.secret, held)
-            return held, RenewedToken(held, place.silo, place.namespace, options.secret)
+                await _fetch_kubeconfig(place.silo, place.namespace, options.secret, hub_credentials)
+            return hub_credentials, RenewedToken(hub_credentials, place.silo, place.namespace, options.secret)
         password_guard.install(self._store.proxy_notes(), of_agent=True)
         pauses = Backoff(first=1.0, longest=60.0)
         while True:
-            stays = place.silo is not None
-            membership = await _membership(self._store, options.bundle, self._site.silo, self._adopt, stays=stays)
+            in_pod = place.silo is not None
+            membership = await _load_or_join(self._store, options.bundle, self._site.silo, self._adopt, in_pod=in_pod)
             self._bundles = rejoining.BundleFile(options.bundle, membership, self._store)
             await self._bundles.look()
-            entrance = is_entrance(membership.url)
+            uses_entrance = is_entrance(membership.url)
             if self._bundles.accepted is not None:
                 await self._adopt(self._bundles.accepted)
-            elif self._bundles.waiting() and (fault := route_fault(self._site, through_entrance=entrance)):
+            elif self._bundles.waiting() and (fault := route_fault(self._site, through_entrance=uses_entrance)):
                 logs.warning("the agent cannot start until the hub accepts its bundle", error=fault)
                 await asyncio.sleep(pauses.next())
             else:
-                held = HubCredentials(None)
-                return held, JoinedToken(membership, self._store, held)
+                hub_credentials = HubCredentials(None)
+                return hub_credentials, JoinedToken(membership, self._store, hub_credentials)
 
     async def run(self, agent: Coroutine[Any, Any, None]) -> bool:
         """Runs the agent. Returns True if it was stopped because the silo has joined with a new bundle."""
@@ -125,9 +125,9 @@ class HubAccess:
 
     async def _adopt(self, membership: HubMembership) -> None:
         """Stores a new membership, but only once no client has a key from the time before it."""
-        with contextlib.closing(HubCredentials(None)) as held:
-            held.adopt(membership.kubeconfig)
-            self._place.belongs_to(held.read())  # the clients of another hub are left alone
+        with contextlib.closing(HubCredentials(None)) as hub_credentials:
+            hub_credentials.adopt(membership.kubeconfig)
+            self._place.belongs_to(hub_credentials.read())  # the clients of another hub are left alone
         await rejoining.discard_client_keys(self._place.backend, self._site)
         pauses = Backoff(first=1.0, longest=60.0)
         while True:
@@ -155,39 +155,41 @@ def noted_hub_file(folder: Path) -> Path | None:
         return None
 
 
-async def _membership(
+async def _load_or_join(
     store: MembershipStore,
-    bundle: Path | None,
+    bundle_path: Path | None,
     silo: str,
     adopt: Callable[[HubMembership], Awaitable[None]],
     *,
-    stays: bool,
+    in_pod: bool,
 ) -> HubMembership:
-    """Waits while the fault may pass by itself. With ``stays``, as in a pod, it also waits for a new bundle after the
-    silo was removed, because a pod that ends would only be restarted."""
+    """Returns the stored membership, or joins with the bundle. It tries again while a fault may pass by itself.
+
+    In a pod it also waits for a new bundle after the silo was removed, because a pod that ends would only be restarted.
+    """
     pauses = Backoff(first=1.0, longest=60.0)
-    said = ""
+    logged_error = ""
     while True:
         try:
-            kept = await store.load()
-            if kept is not None and kept.joined:
-                _warn_of_another_hub(kept, bundle, store)
-            given = _needed_bundle(bundle, kept, stays)
-            membership = decisions.decide(kept, given, silo)
-            if given is None or membership.joined:
+            stored = await store.load()
+            if stored is not None and stored.joined:
+                _warn_of_another_hub(stored, bundle_path, store)
+            bundle = _needed_bundle(bundle_path, stored, in_pod)
+            membership = decisions.decide(stored, bundle, silo)
+            if bundle is None or membership.joined:
                 return membership
-            if kept is not None and kept.removed:  # the agent before this one may have tried the bundle
-                membership = await rejoining.candidate(store, given)
+            if stored is not None and stored.removed:  # the agent before this one may have tried the bundle
+                membership = await rejoining.candidate(store, bundle)
             await store.save(membership)  # if the answer is lost, the agent can ask again with the same key
-            done = await client.join(membership, given.token, time.time())
-            await adopt(done)
-            return done
+            admitted = await client.join(membership, bundle.token, time.time())
+            await adopt(admitted)
+            return admitted
         except AlreadyRemoved as error:
-            if not stays:
+            if not in_pod:
                 raise CliError(str(error)) from None
-            if str(error) != said:
-                said = str(error)
-                logs.warning("the agent is idle: the silo is not a member of a hub", error=said)
+            if str(error) != logged_error:
+                logged_error = str(error)
+                logs.warning("the agent is idle: the silo is not a member of a hub", error=logged_error)
             await asyncio.sleep(LEFT_SECONDS)
             continue
         except JoinError as error:
@@ -199,40 +201,40 @@ async def _membership(
         await asyncio.sleep(pauses.next())
 
 
-def _needed_bundle(path: Path | None, kept: HubMembership | None, stays: bool) -> Bundle | None:
+def _needed_bundle(path: Path | None, stored: HubMembership | None, in_pod: bool) -> Bundle | None:
     """Returns the bundle if it is needed. Raises CliError if it cannot be read."""
-    if path is None or (kept is not None and kept.joined):
+    if path is None or (stored is not None and stored.joined):
         return None
-    if stays and kept is not None and kept.removed and not path.exists():
+    if in_pod and stored is not None and stored.removed and not path.exists():
         return None  # the bundle was deleted after its use
-    return _bundle(path)
+    return _load_bundle(path)
 
 
-def _warn_of_another_hub(kept: HubMembership, path: Path | None, store: MembershipStore) -> None:
+def _warn_of_another_hub(stored: HubMembership, path: Path | None, store: MembershipStore) -> None:
     """Warns if the bundle is from another hub, whose administrator would otherwise wait for the silo in vain."""
     with contextlib.suppress(BundleError):  # a silo that has joined needs no bundle
         if path is None:
             return
         bundle = read_bundle(path)
-        if decisions.may_replace(kept, bundle):
+        if decisions.may_replace(stored, bundle):
             return
-        other = decisions.another_hub(kept, bundle, store.where)
-        if other is not None:
-            logs.warning("the bundle is for another hub", silo=kept.silo, error=other)
+        conflict = decisions.another_hub(stored, bundle, store.where)
+        if conflict is not None:
+            logs.warning("the bundle is for another hub", silo=stored.silo, error=conflict)
 
 
-def _bundle(path: Path) -> Bundle:
+def _load_bundle(path: Path) -> Bundle:
     try:
         return read_bundle(path)
     except BundleError as error:
         raise CliError(str(error)) from None
 
 
-async def _fetch_kubeconfig(silo: kube.Kube, namespace: str, secret: str, held: HubCredentials) -> None:
+async def _fetch_kubeconfig(silo: kube.Kube, namespace: str, secret: str, hub_credentials: HubCredentials) -> None:
     """Tries for some seconds to read the Secret, because the kubeconfig of --hub may be out of date."""
     for _ in range(int(START_SECONDS)):
         try:
-            await credentials.fetch(silo, namespace, secret, held)
+            await credentials.fetch(silo, namespace, secret, hub_credentials)
             return
         except kube.ApiError as error:
             logs.warning("the Secret with the kubeconfig was not read", name=secret, error=str(error))

@@ -46,9 +46,9 @@ class BundleFile:
     """The file of ``--join``, which may be replaced while the agent runs. ``accepted``: the new membership, once the
     hub has accepted a bundle."""
 
-    def __init__(self, path: Path | None, kept: HubMembership, store: MembershipStore) -> None:
+    def __init__(self, path: Path | None, membership: HubMembership, store: MembershipStore) -> None:
         self._path = path
-        self._kept = kept
+        self._membership = membership
         self._store = store
         self._refused: set[Bundle] = set()
         self.accepted: HubMembership | None = None
@@ -82,7 +82,7 @@ class BundleFile:
     def waiting(self) -> Bundle | None:
         """Returns the file's bundle if it is a new one that the hub has not refused."""
         bundle = self._read()
-        if bundle is None or bundle in self._refused or not decisions.may_replace(self._kept, bundle):
+        if bundle is None or bundle in self._refused or not decisions.may_replace(self._membership, bundle):
             return None
         return bundle
 
@@ -108,7 +108,7 @@ async def discard_client_keys(backend: Backend, site: SiteFile) -> None:
 def discard_key_files(state: directory.StateDirectory) -> None:
     """Deletes the keys of the clients outside pods. Raises JoinError."""
     try:
-        for kept in state.all():
-            directory.remove_secrets(kept.folder)
+        for client_folder in state.all():
+            directory.remove_secrets(client_folder.folder)
     except OSError as error:
         raise JoinError(f"{error.filename}: a client's key cannot be deleted ({error.strerror})") from None

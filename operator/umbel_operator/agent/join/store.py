@@ -94,8 +94,8 @@ class SecretStore:
         self.where = f"Secret {name} in namespace {namespace}"
 
     async def load(self) -> HubMembership | None:
-        found = await self._silo.get(kube.SECRET, self._name, self._namespace)
-        text = ((found or {}).get("data") or {}).get(self._key)
+        secret = await self._silo.get(kube.SECRET, self._name, self._namespace)
+        text = ((secret or {}).get("data") or {}).get(self._key)
         return decisions.read(base64.b64decode(text).decode(), f"Secret {self._name}") if text else None
 
     async def save(self, membership: HubMembership) -> None:

@@ -26,18 +26,18 @@ async def serve(
 ) -> None:
     """Runs until it is cancelled. Raises OSError if it cannot listen."""
 
-    async def look() -> Routes:
+    async def read_routes() -> Routes:
         try:
-            kept = await store.load()
+            membership = await store.load()
             pods = await api.list(kube.POD, namespace, selector=f"{names.SILO}={silo},{CLIENT}")
         except (kube.ApiError, AccessError, JoinError) as error:
             raise OSError(str(error)) from None
-        entrance = kept.entrance() if kept is not None and kept.joined else None
+        entrance = membership.entrance() if membership is not None and membership.joined else None
         outlet.entrance = None if entrance is None else lambda: entrance
         return {} if entrance is None else routes_of_pods(pods)
 
     password_guard.install(store.proxy_notes(), of_agent=True)
-    outlet = OutletServer(look, CONNECTIONS)
+    outlet = OutletServer(read_routes, CONNECTIONS)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(outlet.close)
         await outlet.start(*listen)

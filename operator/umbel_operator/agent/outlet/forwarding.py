@@ -44,7 +44,7 @@ class OutletServer:
         self._look = look
         self._limit = limit
         self._routes: Routes = {}
-        self._seen = float("-inf")
+        self._routes_read_at = float("-inf")
         self.entrance: Callable[[], dial.Entrance] | None = None
         self._open: dict[asyncio.Task[None], tuple[str, str] | None] = {}  # the server's name, and the caller
         self._listening: list[asyncio.Server] = []
@@ -59,7 +59,7 @@ class OutletServer:
 
     async def accept(self, sockets: Sequence[socket.socket]) -> None:
         """Like `start`, with sockets that listen already."""
-        self._listening += [await asyncio.start_server(self._accept, sock=one, limit=CHUNK) for one in sockets]
+        self._listening += [await asyncio.start_server(self._accept, sock=sock, limit=CHUNK) for sock in sockets]
         self._watching = asyncio.create_task(self._watch())
 
     async def close(self) -> None:
@@ -73,19 +73,21 @@ class OutletServer:
     async def look(self) -> None:
         """Reads the routes again, and closes connections that are not permitted any more."""
         try:
-            found = await self._look()
-            self._seen = time.monotonic()
+            routes = await self._look()
+            self._routes_read_at = time.monotonic()
         except OSError as error:  # without an answer the routes stay as they were
             logs.warning("the outlet cannot read its routes", error=str(error))
             return
         before = self._routes
-        self._routes = found
-        for task, where in list(self._open.items()):
-            if where is None:
+        self._routes = routes
+        for task, connection in list(self._open.items()):
+            if connection is None:  # it has not named its server yet
                 continue
-            was = before.get(where[0])
-            if not permits(self._routes, *where) or (isinstance(was, RouteAddress) and was != self._routes[where[0]]):
-                logs.info("a connection through the outlet ends with its client", name=where[0])
+            name, caller = connection
+            old_route = before.get(name)
+            has_moved = isinstance(old_route, RouteAddress) and old_route != self._routes.get(name)
+            if not permits(self._routes, name, caller) or has_moved:
+                logs.info("a connection through the outlet ends with its client", name=name)
                 task.cancel()
 
     async def _watch(self) -> None:
@@ -113,42 +115,42 @@ class OutletServer:
 
     async def _serve(self, near: Streams, task: asyncio.Task[None]) -> None:
         async with asyncio.timeout(HELLO_SECONDS):
-            name, first = await _hello(near[0])
+            name, hello = await _read_hello(near[0])
         caller = caller_address((near[1].get_extra_info("peername") or [""])[0])
-        if not permits(self._routes, name, caller) and time.monotonic() - self._seen > FRESH_SECONDS:
+        if not permits(self._routes, name, caller) and time.monotonic() - self._routes_read_at > FRESH_SECONDS:
             await self.look()
         if not permits(self._routes, name, caller):
             raise ValueError(f"no client of this silo at {caller} has a server with the requested name")
         self._open[task] = name, caller
-        where = self._routes[name]
+        route = self._routes[name]
         if self.entrance is not None:
-            await _through(self.entrance(), name, near, first)
-        elif isinstance(where, RouteAddress):
-            await _directly(where, near, first)
+            await _forward_through_entrance(self.entrance(), name, near, hello)
+        elif isinstance(route, RouteAddress):
+            await _forward_directly(route, near, hello)
 
 
-async def _through(entrance: dial.Entrance, name: str, near: Streams, first: bytes) -> None:
-    """Raises TunnelError or OSError. ``name`` is a server's, whatever the hub has written as that."""
+async def _forward_through_entrance(entrance: dial.Entrance, name: str, near: Streams, hello: bytes) -> None:
+    """Raises TunnelError or OSError. The hub chose ``name``, so it might lead a client to the hub's own services."""
     if name in (protocol.JOIN, protocol.API):
         raise ValueError(f"{name} is not the name of a server")
     _set_options(near[1].get_extra_info("socket"))
     async with dial.dial(entrance, name) as tunnel:
-        await tunnel.socket.send_bytes(first)
+        await tunnel.socket.send_bytes(hello)
         await carry.carry(tunnel.socket, near)
         near[1].transport.abort()  # at once, because closing a broken tunnel takes seconds
 
 
-async def _directly(where: RouteAddress, near: Streams, first: bytes) -> None:
+async def _forward_directly(route: RouteAddress, near: Streams, hello: bytes) -> None:
     async with asyncio.timeout(DIAL_SECONDS):
-        far = await asyncio.open_connection(where.host, where.port, limit=CHUNK)
+        far = await asyncio.open_connection(route.host, route.port, limit=CHUNK)
     try:
-        far[1].write(first)
-        await _both(near, far)
+        far[1].write(hello)
+        await _pump_both_ways(near, far)
     finally:
         await _abort(far[1])
 
 
-async def _hello(reader: asyncio.StreamReader) -> tuple[str, bytes]:
+async def _read_hello(reader: asyncio.StreamReader) -> tuple[str, bytes]:
     """Returns the server's name and all bytes that were read. Raises ValueError or EOFError."""
     read = b""
     while True:
@@ -160,7 +162,7 @@ async def _hello(reader: asyncio.StreamReader) -> tuple[str, bytes]:
         read += more
 
 
-async def _both(near: Streams, far: Streams) -> None:
+async def _pump_both_ways(near: Streams, far: Streams) -> None:
     """Passes on data until both directions have ended. Raises OSError or TimeoutError."""
     for _, writer in (near, far):
         writer.transport.set_write_buffer_limits(high=CHUNK)
@@ -194,8 +196,7 @@ async def _abort(writer: asyncio.StreamWriter) -> None:
 
 
 def _set_options(connection: socket.socket) -> None:
-    connection.setsockopt(
-        socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
-    )  # asyncio sets it only on sockets of its own making
+    # asyncio sets TCP_NODELAY only on sockets of its own making.
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     keepalive.set_timing(connection, idle=60, interval=20, probes=3)

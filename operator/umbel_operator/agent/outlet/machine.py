@@ -55,7 +55,7 @@ def read(path: Path) -> str:
 
 def is_needed(folders: Iterable[ClientFolder]) -> bool:
     """Whether a client was started, and has not learned of its job's end."""
-    return bool(routes(kept for kept in folders if kept.report is None))
+    return bool(routes(folder for folder in folders if folder.report is None))
 
 
 async def serve(start: OutletStart) -> None:
@@ -63,15 +63,15 @@ async def serve(start: OutletStart) -> None:
     store = FileStore(directory.path)
     password_guard.install(store.proxy_notes(), of_agent=True)
 
-    async def look() -> Routes:
+    async def read_routes() -> Routes:
         if start.entrance:
             try:
-                kept = await store.load()
+                membership = await store.load()
             except JoinError as error:
                 raise OSError(str(error)) from None
-            if kept is None or not kept.joined:
+            if membership is None or not membership.joined:
                 return {}
-            entrance = kept.entrance()
+            entrance = membership.entrance()
             if entrance is None:
                 return {}
             outlet.entrance = lambda: entrance
@@ -85,7 +85,7 @@ async def serve(start: OutletStart) -> None:
         return False
 
     async with contextlib.AsyncExitStack() as stack:
-        outlet = OutletServer(look, start.connections)
+        outlet = OutletServer(read_routes, start.connections)
         stack.push_async_callback(outlet.close)
         await outlet.accept([socket.socket(fileno=number) for number in start.sockets])
         while True:

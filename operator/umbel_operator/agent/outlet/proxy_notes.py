@@ -43,10 +43,10 @@ class NoteSecret:
     async def read(self, name: str) -> str:
         try:
             async with asyncio.timeout(CALL_SECONDS):
-                found = await self._silo.get(kube.SECRET, self._secret, self._namespace)
+                secret = await self._silo.get(kube.SECRET, self._secret, self._namespace)
         except (kube.ApiError, AccessError, TimeoutError):
             return ""
-        data = (found or {}).get("data") or {}
+        data = (secret or {}).get("data") or {}
         return b64decode(data.get(name, "")).decode("ascii", "replace")
 
     async def write(self, name: str, text: str) -> None:

@@ -30,28 +30,28 @@ Routes = dict[str, RouteAddress | frozenset[str]]
 
 def permits(table: Routes, name: str, caller: str) -> bool:
     """``caller``: the IP address from which the connection comes."""
-    found = table.get(name, frozenset())
-    return isinstance(found, RouteAddress) or caller in found
+    route = table.get(name, frozenset())
+    return isinstance(route, RouteAddress) or caller in route
 
 
 def routes_of_pods(pods: Iterable[Mapping[str, Any]]) -> Routes:
     """Lets each pod reach the server of its own job. A pod may keep listing an address that a newer one has got."""
-    servers: dict[str, str] = {}
+    server_by_ip: dict[str, str] = {}
     for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
         labels = pod["metadata"]["labels"]
         status = pod.get("status") or {}
         if status.get("phase") not in ("Succeeded", "Failed") and labels.keys() >= {names.JOB, names.JOB_NAMESPACE}:
             name = server_name(labels[names.JOB], labels[names.JOB_NAMESPACE])
-            servers |= {entry["ip"]: name for entry in status.get("podIPs") or ()}
-    return {name: frozenset(ip for ip, own in servers.items() if own == name) for name in servers.values()}
+            server_by_ip |= {entry["ip"]: name for entry in status.get("podIPs") or ()}
+    return {name: frozenset(ip for ip in server_by_ip if server_by_ip[ip] == name) for name in server_by_ip.values()}
 
 
 def routes(folders: Iterable[ClientFolder]) -> Routes:
     """Returns addresses by the names in the servers' certificates. They are taken from the recorded starts, because a
     client that is being stopped may still send its work."""
-    starts = [kept.start for kept in folders if kept.start is not None and not kept.start.refused]
-    found = ((start.server.name.lower(), address(start.server)) for start in starts)
-    return {name: where for name, where in found if where is not None}
+    starts = [folder.start for folder in folders if folder.start is not None and not folder.start.refused]
+    addresses = ((start.server.name.lower(), address(start.server)) for start in starts)
+    return {name: route for name, route in addresses if route is not None}
 
 
 def address(server: ServerAddress) -> RouteAddress | None:

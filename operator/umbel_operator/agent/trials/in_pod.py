@@ -89,24 +89,24 @@ def no_connections(name: str, namespace: str) -> Object:
 async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
     """Shows the pod's output until it has ended. It asks again and again, since a stream would not last for hours."""
     name = trial.client.name
-    shown: list[bytes] = []  # the last answer, each line with its time
-    told = ""
+    last_lines: list[bytes] = []  # the log's last answer, each line with its time
+    last_notice = ""  # so that each is printed once
     while True:
         try:
             pod = await api.get(kube.POD, name, namespace)
             if pod is None:
                 raise CliError(f"the trial's pod {name} was deleted; try again")
             status = pod.get("status") or {}
-            states = {each["name"]: each.get("state") for each in status.get("containerStatuses") or ()}
+            states = {entry["name"]: entry.get("state") for entry in status.get("containerStatuses") or ()}
             state = states.get(CONTAINER) or {}
             if "running" in state or "terminated" in state:
-                shown = await _show_new_lines(trial, api, namespace, shown)
+                last_lines = await _show_new_lines(trial, api, namespace, last_lines)
         except kube.ApiError as error:
             if error.status not in OUT_OF_REACH:
                 raise
-            if told != error.reason:
+            if last_notice != error.reason:
                 trial.tell(f"the trial goes on, but the silo's API server does not answer: {error}")
-                told = error.reason
+                last_notice = error.reason
             await asyncio.sleep(LOOK_SECONDS)
             continue
         if "terminated" in state:
@@ -115,32 +115,32 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
             trial.tell(f"the trial's pod has failed: {_why_failed(status)}")
             return exit_codes.FAILED
         waiting = _why_waiting(trial, status, state)
-        if waiting and waiting != told:
+        if waiting and waiting != last_notice:
             trial.tell(f"the trial's pod waits: {waiting}")
-            told = waiting
+            last_notice = waiting
         await asyncio.sleep(LOOK_SECONDS)
 
 
 async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: list[bytes]) -> list[bytes]:
-    """Kubernetes answers from the beginning of a second, so some lines come twice."""
+    """Shows the lines that are not in ``before``. Kubernetes answers from the start of a second, so some repeat."""
     since = _second_of(before[-1]) if before else "2000-01-01T00:00:00Z"
     blocks = api.read_log(trial.client.name, CONTAINER, namespace, since_time=since)
     lines = b"".join([block async for block in blocks]).split(b"\n")[:-1]
-    known = set(before)
+    already_shown = set(before)
     for line in lines:
-        if line not in known:
+        if line not in already_shown:
             trial.show(line.partition(b" ")[2] + b"\n")
     return lines or before
 
 
 def _second_of(line: bytes) -> str:
-    """Returns it in UTC. The time before a line is in the time zone of the pod's node."""
+    """Returns the second of a log line in UTC. The time before the line is in the time zone of the pod's node."""
     time = datetime.fromisoformat(line.partition(b" ")[0].decode())
     return time.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def _why_failed(status: Object) -> str:
-    checks = (each.get("state", {}).get("terminated", {}) for each in status.get("initContainerStatuses") or ())
+    checks = (entry.get("state", {}).get("terminated", {}) for entry in status.get("initContainerStatuses") or ())
     failures = (check["message"].strip() for check in checks if "message" in check and check.get("exitCode") != 0)
     return str(next(failures, status.get("message", "")))
 
@@ -153,5 +153,7 @@ def _why_waiting(trial: Trial, status: Object, state: Object) -> str:
         raise CliError(f"the image {trial.client.image} cannot be pulled; {remedy}")
     if waiting.get("reason") in diagnosis.CONFIGURING:
         raise CliError(f"the trial's pod cannot start: {json.dumps(waiting.get('message'))}; correct the site file")
-    unscheduled = (each for each in status.get("conditions") or () if each["type"] == "PodScheduled")
-    return next((str(each.get("message", "")) for each in unscheduled if each["status"] == "False"), "")
+    for condition in status.get("conditions") or ():
+        if condition["type"] == "PodScheduled" and condition["status"] == "False":
+            return str(condition.get("message", ""))
+    return ""

@@ -29,8 +29,8 @@ async def run_on_slurm(trial: Trial, folder: Path, scheduler: BatchScheduler) ->
     write(folder / TOKEN, name)
     write(folder / LOG, "")
     try:
-        number = await scheduler.submit(job.script(name), job.options(name, "umbel trial"))
-        trial.tell(f"submitted as Slurm job {number}")
+        job_id = await scheduler.submit(job.script(name), job.options(name, "umbel trial"))
+        trial.tell(f"submitted as Slurm job {job_id}")
         return await _follow(trial, folder / LOG, scheduler, name, min(QUEUE_SECONDS, job.slurm.poll_seconds))
     finally:
         await _cancel(scheduler, name)
@@ -54,12 +54,12 @@ def _batch_job(trial: Trial, folder: Path) -> SlurmJob:
 async def _follow(trial: Trial, log: Path, scheduler: BatchScheduler, name: str, poll_seconds: float) -> int:
     """Shows the job's output until it has ended."""
     shown_bytes = 0
-    asked = 0.0
+    last_poll = 0.0
     code: int | None = None
     while code is None:
         await asyncio.sleep(LOOK_SECONDS)
-        if time.monotonic() - asked >= poll_seconds:
-            asked = time.monotonic()
+        if time.monotonic() - last_poll >= poll_seconds:
+            last_poll = time.monotonic()
             code = await _exit_code(trial, scheduler, name)
         output = await asyncio.to_thread(_read_from, log, shown_bytes)
         shown_bytes += len(output)
@@ -77,7 +77,7 @@ def _read_from(log: Path, offset: int) -> bytes:
 async def _exit_code(trial: Trial, scheduler: BatchScheduler, name: str) -> int | None:
     """Returns None while the job has not ended, or Slurm does not answer."""
     try:
-        job = await _find(scheduler, name)
+        job = await _find_job(scheduler, name)
     except Unavailable:
         return None
     if job is None:  # Slurm has forgotten it, so only its output tells how it has ended
@@ -91,10 +91,10 @@ async def _exit_code(trial: Trial, scheduler: BatchScheduler, name: str) -> int 
 
 async def _cancel(scheduler: BatchScheduler, name: str) -> None:
     """Finds the job by its name, since an interrupted submission returns no id. Waits until it writes no more files."""
-    end = time.monotonic() + CANCEL_SECONDS
+    deadline = time.monotonic() + CANCEL_SECONDS
     is_cancelled = False
-    while (job := await _find(scheduler, name)) and job_status(job).phase is not JobPhase.ENDED:
-        if time.monotonic() > end:
+    while (job := await _find_job(scheduler, name)) and job_status(job).phase is not JobPhase.ENDED:
+        if time.monotonic() > deadline:
             return
         if not is_cancelled:
             await scheduler.cancel(job.id)
@@ -102,5 +102,5 @@ async def _cancel(scheduler: BatchScheduler, name: str) -> None:
         await asyncio.sleep(LOOK_SECONDS)
 
 
-async def _find(scheduler: BatchScheduler, name: str) -> BatchJob | None:
+async def _find_job(scheduler: BatchScheduler, name: str) -> BatchJob | None:
     return next((job for job in await scheduler.queue() if job.name == name), None)
