@@ -33,18 +33,18 @@ UNITS = {
 def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) -> Iterator[Statement]:
     masks = terms.secure_aggregation if terms else ""
     noise = terms.noise if terms else None
-    seen = "The hub's server sees this silo's own values."
+    who_sees = "The hub's server sees this silo's own values."
     if noise is not None and noise.in_silos:
-        seen = "The hub's server sees this silo's own values, with that noise."
+        who_sees = "The hub's server sees this silo's own values, with that noise."
     if terms is not None and masks:
-        seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
+        who_sees = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
     floor = f"at least {request.privacy['minCohort']} silos and {request.privacy['minExamples']} rows"
     if terms is not None and terms.preparing_silos and not terms.only_evaluates(site.silo):
-        masked = f"They are masked in a sum over {len(terms.preparing_silos)} silos." if masks else seen
+        masked = f"They are masked in a sum over {len(terms.preparing_silos)} silos." if masks else who_sees
         words = f"Counts and sums over this silo's rows, before the training. {masked} Their result goes to every silo"
         yield Statement("Preparation", f"{words}, and is stored with the model. Sums can reveal single rows.")
     if terms is not None and terms.program:
-        yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {seen}")
+        yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {who_sees}")
         promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."
         yield Statement("Results", f"Whoever can read the job at the hub gets its results. {promise}")
         if terms.analysis is not None:
@@ -56,15 +56,15 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         yield _metrics(terms, "The hub's server sees this silo's own values.")
     else:
         noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
-        yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{seen}")
+        yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{who_sees}")
         if noise is None:
-            yield Statement("With each update", f"{WITH_UPDATE} {seen}")
+            yield Statement("With each update", f"{WITH_UPDATE} {who_sees}")
         if noise is None and not masks:
             yield Statement("Names of columns", COLUMN_NAMES)
         if terms is not None and masks and terms.min_cohort < terms.threshold:
             fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
-            seen += f" If other silos do not report a metric, it can be {fewest}."
-        yield _metrics(terms, "They are not masked." if terms and masks and terms.by_silo else f"{noised}{seen}")
+            who_sees += f" If other silos do not report a metric, it can be {fewest}."
+        yield _metrics(terms, "They are not masked." if terms and masks and terms.by_silo else f"{noised}{who_sees}")
         promise = f"The hub promises to publish only what comes from {floor}."
         if request.individual_release or request.privacy["minCohort"] == 1:
             promise = "That model can be this silo's update alone, unchanged."
@@ -141,18 +141,18 @@ def _smallest_part(terms: JobTerms) -> str:
     return words + (" It then still reports their number, however small." if counts_small_silos(terms) else "")
 
 
-def _metrics(terms: JobTerms | None, seen: str) -> Statement:
+def _metrics(terms: JobTerms | None, who_sees: str) -> Statement:
     if terms is None:
-        return Statement("Metrics", f"The loss, and any other number that the job's code reports. {POOLED} {seen}")
+        return Statement("Metrics", f"The loss, and any other number that the job's code reports. {POOLED} {who_sees}")
     if terms.noise is None or terms.noise.unit == "Member":
         return Statement(
-            "Metrics", f"Numbers that say how good the model is. {POOLED} {seen}", ", ".join(terms.metrics)
+            "Metrics", f"Numbers that say how good the model is. {POOLED} {who_sees}", ", ".join(terms.metrics)
         )
     bounded = [name for name, (low, high) in terms.ranges.items() if math.isfinite(high - low)]
     if not bounded or not terms.noise.evaluations:
         return Statement("Metrics", "None leave this silo.")
     return Statement(
-        "Metrics", f"Only the counts behind these measures of the model's quality. {seen}", ", ".join(bounded)
+        "Metrics", f"Only the counts behind these measures of the model's quality. {who_sees}", ", ".join(bounded)
     )
 
 
@@ -182,13 +182,13 @@ def guarantee(terms: JobTerms | None, spending: str) -> Iterator[Statement]:
 
 def _meaning(noise: NoiseTerms, unit: str) -> str:
     """Under (ε, δ), the two error rates of any test add up to at least 2(1 - δ) / (1 + e^ε): Kairouz et al. 2015."""
-    right = math.ceil(1000 * (1 - (1 - noise.delta) / (1 + math.exp(min(noise.epsilon, 100))))) / 10
+    percent_right = math.ceil(1000 * (1 - (1 - noise.delta) / (1 + math.exp(min(noise.epsilon, 100))))) / 10
     attacker = f"Somebody who knows all other data, and has to guess with even odds whether {unit} has contributed,"
-    if right >= 100:
+    if percent_right >= 100:
         return (
             f"{attacker} may be right almost always. The bound says little, although the noise still hinders attacks."
         )
-    return f"{attacker} is right at most {right:g} % of the time. Guessing blindly gives 50 %."
+    return f"{attacker} is right at most {percent_right:g} % of the time. Guessing blindly gives 50 %."
 
 
 def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:

@@ -59,9 +59,9 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
         return
     if terms.program or terms.preparation:
         yield REVEALING
-    given = asdict(terms) | {"by_silo": terms.by_silo or None}
-    said = {to_camel(name): value for name, value in given.items() if value not in (None, "", [], {})}
-    yield from yaml.safe_dump({"terms": said}, sort_keys=False, default_flow_style=None, width=118).splitlines()
+    fields = asdict(terms) | {"by_silo": terms.by_silo or None}
+    set_fields = {to_camel(name): value for name, value in fields.items() if value not in (None, "", [], {})}
+    yield from yaml.safe_dump({"terms": set_fields}, sort_keys=False, default_flow_style=None, width=118).splitlines()
 
 
 def warnings(request: ApprovalRequest) -> list[str]:
@@ -94,12 +94,12 @@ def _weak_terms(text: str) -> list[str]:
 def _earlier_data(request: ApprovalRequest, known: Iterable[ApprovalRequest]) -> str:
     """Says which data the inherited state may come from, as far as the silo still has the earlier requests."""
     jobs = {other.uid: other for other in known if other.trust_domain == request.trust_domain}
-    used = set()
+    datasets = set()
     uid = request.continues_uid
     while (earlier := jobs.pop(uid, None)) is not None:
-        used.add(earlier.dataset)
+        datasets.add(earlier.dataset)
         uid = earlier.continues_uid
-    others = sorted(used - {request.dataset})
+    others = sorted(datasets - {request.dataset})
     if others:
         return f"That state comes from OTHER DATA than {request.dataset}: {', '.join(others)}."
     if uid:

@@ -40,7 +40,7 @@ class ApprovalQueue:
         self.series: list[JobSeries] = []
         self._store = store
         self._fault = ""  # why the answers were not read
-        self._read = store is None  # whether the answers were read once
+        self._has_answers = store is None  # whether the answers were read once
         self._tried = asyncio.Event()  # set after the first try to read them
         if store is None:
             self._tried.set()
@@ -53,9 +53,9 @@ class ApprovalQueue:
         """Returns after the answers were read once, because an approved client must not be stopped before that. Raises
         BackendError if they cannot be read."""
         await self._tried.wait()
-        if not self._read:
-            words = "the silo's agent cannot read its administrator's answers; its log says why"
-            raise BackendError(UNREADABLE, words, temporary=True)
+        if not self._has_answers:
+            message = "the silo's agent cannot read its administrator's answers; its log says why"
+            raise BackendError(UNREADABLE, message, temporary=True)
 
     def request(self, name: str) -> ApprovalRequest | None:
         """Returns the last known request of a client. It may be that of an earlier agent."""
@@ -66,8 +66,8 @@ class ApprovalQueue:
         request = replace(request_of(client), series=answer.series if isinstance(answer, SeriesAnswer) else "")
         if client.desired != "Finished":
             self._audit.decided(request, decision, answer)
-        asked = decision.reason in TO_BE_ASKED and client.desired != "Finished"
-        if not asked and client.name not in self.answers:
+        needs_answer = decision.reason in TO_BE_ASKED and client.desired != "Finished"
+        if not needs_answer and client.name not in self.answers:
             self._withdraw(client.name)
         elif self._requests.get(client.name) != request:
             self._requests[client.name] = request
@@ -113,7 +113,7 @@ class ApprovalQueue:
             await asyncio.sleep(pauses.next())
 
     def _use_documents(self, documents: Documents) -> None:
-        if not self._read:
+        if not self._has_answers:
             self._adopt_requests(documents.requests)
         try:
             self.answers = read_answers(documents.answers)
@@ -126,7 +126,7 @@ class ApprovalQueue:
             logs.error("the series of the administrator cannot be read, and approve nothing", error=str(error))
             self.series = []
         self._fault = ""
-        self._read = True
+        self._has_answers = True
         self._tried.set()
 
     def _adopt_requests(self, text: str) -> None:

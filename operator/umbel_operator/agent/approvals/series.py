@@ -122,9 +122,9 @@ def obstacle(request: ApprovalRequest, site: SiteFile) -> str:
     return ""
 
 
-def variable_name(given: str) -> str:
+def variable_name(written: str) -> str:
     """Raises ValueError for a value that every series fixes."""
-    name = _MANIFEST.sub("", given, count=1)
+    name = _MANIFEST.sub("", written, count=1)
     if not _VARIABLE.fullmatch(name):
         raise ValueError(f"cannot vary in a series; write {VARIABLE}")
     return name
@@ -132,28 +132,28 @@ def variable_name(given: str) -> str:
 
 def check_present(name: str, request: ApprovalRequest) -> None:
     """Raises ValueError if the job lacks the value, because its name is then probably mistyped."""
-    known = sorted(".".join(path) for path in _values(request))
+    value_names = sorted(".".join(path) for path in _values(request))
     group = name.partition(".")[0]
     is_covered = request.terms or (group == "config" and ScriptCommand.of(request.client))
-    if is_covered and name not in known:
-        others = ", ".join(json.dumps(other) for other in known if other.startswith(f"{group}."))
+    if is_covered and name not in value_names:
+        others = ", ".join(json.dumps(other) for other in value_names if other.startswith(f"{group}."))
         raise ValueError(f"the job has no such value; it has {others or f'no {group}'}")
 
 
 def _values(request: ApprovalRequest) -> dict[Path, str]:
     """Returns all that a series can fix. The terms repeat the request's image and client, which the policy compares."""
-    own = {name: value for name, value in request.bound().items() if name not in _IDENTITY}
-    own["continues"] = [request.continues, request.continues_uid]
-    own["allowIndividualRelease"] = request.individual_release
-    own["terms"] = bool(request.terms)
+    fields = {name: value for name, value in request.bound().items() if name not in _IDENTITY}
+    fields["continues"] = [request.continues, request.continues_uid]
+    fields["allowIndividualRelease"] = request.individual_release
+    fields["terms"] = bool(request.terms)
     terms = json.loads(request.terms or "{}")
-    own["roster"] = sorted(terms.get("silos", ()))  # so that no silo's name can pass as a value that may vary
+    fields["roster"] = sorted(terms.get("silos", ()))  # so that no silo's name can pass as a value that may vary
     command = ScriptCommand.of(request.client)
     if command:
-        own["client"] = command.without_values().reference
+        fields["client"] = command.without_values().reference
         if not request.terms:  # otherwise the policy compares the values with those in the terms
-            own["config"] = command.values
-    return dict(_flattened((), {**terms, **own}))
+            fields["config"] = command.values
+    return dict(_flattened((), {**terms, **fields}))
 
 
 def _flattened(path: Path, value: Any) -> Iterator[tuple[Path, str]]:

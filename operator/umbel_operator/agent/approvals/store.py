@@ -68,11 +68,11 @@ class FolderStore:
         return True
 
     async def changes(self) -> AsyncIterator[None]:
-        seen: object = ()  # differs from every stamp, so that the first look yields although no file exists
+        last_stamps: object = ()  # differs from every stamp, so that the first look yields although no file exists
         while True:
-            fresh = [stamp(self._folder / name) for name in (ANSWERS, SERIES)]
-            if fresh != seen:
-                seen = fresh
+            stamps = [stamp(self._folder / name) for name in (ANSWERS, SERIES)]
+            if stamps != last_stamps:
+                last_stamps = stamps
                 yield
             await asyncio.sleep(LOOK_SECONDS)
 
@@ -146,7 +146,7 @@ class ConfigMapStore:
 
     async def _documents(self) -> dict[str, str]:
         texts = await _texts(self._api, self._namespace, self._silo)
-        return {name: texts.get(self._name(name), texts.get(self._shared(name), "")) for name in DOCUMENTS}
+        return {name: texts.get(self._name(name), texts.get(self._legacy_name(name), "")) for name in DOCUMENTS}
 
     async def write_requests(self, text: str) -> None:
         try:
@@ -161,11 +161,11 @@ class ConfigMapStore:
         live = await self._api.get(kube.CONFIG_MAP, self._name(document), self._namespace)
         if (await self._documents())[document] != before:
             return False
-        wanted = self._config_map(document, text)
+        config_map = self._config_map(document, text)
         if live is not None:  # if two administrators write at once, one of them has to read again
-            wanted["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
+            config_map["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         try:
-            await (self._api.apply(wanted, manager=ADMINISTRATOR) if live else self._api.create(wanted))
+            await (self._api.apply(config_map, manager=ADMINISTRATOR) if live else self._api.create(config_map))
         except kube.ApiError as error:
             if error.status == 409:
                 return False
@@ -182,12 +182,14 @@ class ConfigMapStore:
         """Deletes the agent's ConfigMaps, and those of earlier releases if no other agent may still read them."""
         existing = set(await _texts(self._api, self._namespace, self._silo))
         own = {self._name(name) for name in DOCUMENTS}
-        shared = {self._shared(name) for name in DOCUMENTS}
-        is_last_agent = existing <= own | shared
-        for name in existing if is_last_agent else existing & own:
+        legacy = {self._legacy_name(name) for name in DOCUMENTS}
+        is_last_agent = existing <= own | legacy
+        removable = existing if is_last_agent else existing & own
+        for name in removable:
             await self._api.delete(kube.CONFIG_MAP, name, self._namespace)
 
-    def _shared(self, document: str) -> str:
+    def _legacy_name(self, document: str) -> str:
+        """Returns the name of the ConfigMap that all agents shared in earlier releases."""
         return _name(document, self._silo)
 
     def _name(self, document: str) -> str:
@@ -201,9 +203,9 @@ class ConfigMapStore:
 
 async def stores_of(api: kube.Kube, namespace: str, silo: str) -> list[ConfigMapStore]:
     """Returns the store of each agent of the silo. There are several if the silo belongs to several hubs."""
-    beginning = _name(REQUESTS, silo) + "."
+    prefix = _name(REQUESTS, silo) + "."
     texts = await _texts(api, namespace, silo)
-    agents = sorted(name.removeprefix(beginning) for name in texts if name.startswith(beginning))
+    agents = sorted(name.removeprefix(prefix) for name in texts if name.startswith(prefix))
     return [ConfigMapStore(api, namespace, silo, agent) for agent in agents or [""]]
 
 

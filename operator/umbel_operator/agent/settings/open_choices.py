@@ -25,13 +25,13 @@ class OpenChoice:
 
 
 def open_choices(site: SiteFile) -> tuple[OpenChoice, ...]:
-    """Yields what the hub may choose. With approval Manual the administrator sees what a job declares before it runs.
+    """Returns what the hub may choose. With approval Manual the administrator sees what a job declares before it runs.
     Only its real duration stays open."""
-    unasked = tuple(_unasked(site)) if site.policy.approval == "Auto" else ()
+    unasked = tuple(_choices_without_approval(site)) if site.policy.approval == "Auto" else ()
     return (*unasked, *_time(site))
 
 
-def _unasked(site: SiteFile) -> Iterator[OpenChoice]:
+def _choices_without_approval(site: SiteFile) -> Iterator[OpenChoice]:
     policy = site.policy
     if "*" in policy.images:
         yield OpenChoice("policy.images", "any image")
@@ -47,19 +47,21 @@ def _unasked(site: SiteFile) -> Iterator[OpenChoice]:
     if not policy.privacy.min_examples:
         yield OpenChoice("policy.privacy.minExamples", "the minimum number of examples behind a released value")
     yield from _resources(site)
-    everybodys = [name for name, d in site.datasets.items() if d.namespaces == d.jobs == EVERY]
-    if everybodys:
-        yield OpenChoice("datasets.*.namespaces, .jobs", f"which of the jobs allowed above see {', '.join(everybodys)}")
+    open_to_all = [name for name, dataset in site.datasets.items() if dataset.namespaces == dataset.jobs == EVERY]
+    if open_to_all:
+        yield OpenChoice(
+            "datasets.*.namespaces, .jobs", f"which of the jobs allowed above see {', '.join(open_to_all)}"
+        )
 
 
 def _resources(site: SiteFile) -> Iterator[OpenChoice]:
     ceilings = site.pods.ceilings
-    wanted = ["cpu", "memory", *([NODES] if site.slurm is not None else [])]
-    open_ = [name for name in wanted if name not in ceilings]
+    resources = ["cpu", "memory", *([NODES] if site.slurm is not None else [])]
+    unlimited = [name for name in resources if name not in ceilings]
     if not any("/" in name and name not in (NODES, TASKS) for name in ceilings):
-        open_.append("devices")
-    if open_:
-        yield OpenChoice("pods.ceilings", f"how much a client is given of {', '.join(open_)}")
+        unlimited.append("devices")
+    if unlimited:
+        yield OpenChoice("pods.ceilings", f"how much a client is given of {', '.join(unlimited)}")
 
 
 def _time(site: SiteFile) -> Iterator[OpenChoice]:

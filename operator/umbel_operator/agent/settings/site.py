@@ -276,10 +276,10 @@ def load(path: Path, backend: BackendName | None = None) -> SiteFile:
         raise SiteError(
             [Fault("site.silo", "is missing", "add the silo's name; only the chart takes it from a bundle")]
         )
-    found = parse(data["site"] if is_values else data)
+    site = parse(data["site"] if is_values else data)
     if backend is not None:
-        check_backend(found, backend)
-    return found
+        check_backend(site, backend)
+    return site
 
 
 def check_backend(site: SiteFile, backend: BackendName) -> None:
@@ -287,7 +287,7 @@ def check_backend(site: SiteFile, backend: BackendName) -> None:
     pod = backend == "kubernetes"
     contained = pod or (backend == "slurm" and site.slurm is not None and site.slurm.container is not None)
     on_machine = backend == "process" and site.container is not None
-    faults = list(_foreign(site, backend))
+    faults = list(_find_inapplicable_sections(site, backend))
     for name, dataset in site.datasets.items():
         faults += unusable(name, dataset, backend, contained=contained or on_machine)
     faults += unmeasurable(site.eligibility, own_network=pod or on_machine, own_devices=contained or on_machine)
@@ -297,14 +297,15 @@ def check_backend(site: SiteFile, backend: BackendName) -> None:
         raise SiteError(faults)
 
 
-def _foreign(site: SiteFile, backend: BackendName) -> Iterator[Fault]:
-    given = site.model_fields_set
-    own = {"kubernetes": ("state", "network"), "process": ("process",), "slurm": ("slurm",)}
-    for other, sections in own.items():
-        for section in sections if other != backend else ():
-            if section in given:
+def _find_inapplicable_sections(site: SiteFile, backend: BackendName) -> Iterator[Fault]:
+    sections_by_backend = {"kubernetes": ("state", "network"), "process": ("process",), "slurm": ("slurm",)}
+    for other_backend, sections in sections_by_backend.items():
+        for section in sections:
+            if other_backend != backend and section in site.model_fields_set:
                 yield Fault(section, f"does not apply to the backend {backend}", "take it out")
-    for name in sorted(site.pods.model_fields_set - EVERYWHERE) if backend != "kubernetes" else ():
+    if backend == "kubernetes":
+        return
+    for name in sorted(site.pods.model_fields_set - EVERYWHERE):
         field = Pods.model_fields[name].alias or name
         yield Fault(f"pods.{field}", f"does not apply to the backend {backend}", "take it out")
 
@@ -315,7 +316,7 @@ def parse(data: Any) -> SiteFile:
         raise SiteError([Fault("the site file", f"is {kind(data)}", "write a mapping with silo, policy, datasets")])
     faults: list[Fault] = []
     listed = data.get("datasets")
-    datasets = _datasets(listed, faults)
+    datasets = _parse_datasets(listed, faults)
     rest = {key: value for key, value in data.items() if key != "datasets" or not isinstance(listed, Mapping)}
     try:
         site = SiteFile.model_validate(rest)
@@ -326,17 +327,17 @@ def parse(data: Any) -> SiteFile:
     return site.model_copy(update={"datasets": datasets})
 
 
-def _datasets(listed: Any, faults: list[Fault]) -> dict[str, SiteDataset]:
+def _parse_datasets(listed: Any, faults: list[Fault]) -> dict[str, SiteDataset]:
     """Checks each dataset on its own, because errors are explained by a model's fields, and the names of datasets are
     not fields."""
     if not isinstance(listed, Mapping):
         return {}
-    found = {}
+    datasets = {}
     for name, value in listed.items():
         try:
             _Names.model_validate({"names": [name]})
-            found[name] = SiteDataset.model_validate({} if value is None else value)
-            if found[name].sub_path is not None and found[name].volume_claim is None:
+            datasets[name] = SiteDataset.model_validate({} if value is None else value)
+            if datasets[name].sub_path is not None and datasets[name].volume_claim is None:
                 faults.append(Fault(f"datasets.{name}.subPath", "is given without a volume", "give volumeClaim too"))
         except ValidationError as error:
             if error.title == "_Names":
@@ -347,7 +348,7 @@ def _datasets(listed: Any, faults: list[Fault]) -> dict[str, SiteDataset]:
                     Fault(f"datasets.{name}" + ("" if f.field == "the manifest" else f".{f.field}"), f.fault, f.remedy)
                     for f in faults_of(error, SiteDataset)
                 ]
-    faults += writable_data(found)
-    if len(found) > 256:
-        faults.append(Fault("datasets", f"has {len(found)} entries", "keep at most 256"))
-    return found
+    faults += writable_data(datasets)
+    if len(datasets) > 256:
+        faults.append(Fault("datasets", f"has {len(datasets)} entries", "keep at most 256"))
+    return datasets

@@ -158,7 +158,7 @@ async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, 
     selector = f"{pod_objects.SNAPSHOT}={pod['metadata']['labels'][pod_objects.SNAPSHOT]}"
     clock = asyncio.get_running_loop().time
     deadline = clock() + start_seconds
-    told = None
+    last_obstacle = None
     while pods := await api.list(kube.POD, pod["metadata"]["namespace"], selector=selector):
         state = pod_objects.observe_pod(pods[0], "")
         if state.outcome is not None and not state.is_running:
@@ -168,9 +168,9 @@ async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, 
             return obstacle
         if clock() > deadline and pods[0]["status"].get("phase") == "Pending":
             return obstacle or SnapshotFault(f"its pod has not started within {start_seconds} s; see `kubectl events`")
-        if obstacle is not None and obstacle != told:
+        if obstacle is not None and obstacle != last_obstacle:
             tell(obstacle.message)
-            told = obstacle
+            last_obstacle = obstacle
         await asyncio.sleep(4 * LOOK_SECONDS)
     return INTERRUPTED
 

@@ -41,7 +41,7 @@ HUB_REMEDIES = {  # by status
     0: "; the cause may be a proxy, a firewall, or the hub's API server",
     401: "; the token has expired while the agent was down, or the silo was removed: start the agent, and see its log",
 }
-Look = tuple[str, str]  # what was checked, and its fault or ""
+CheckResult = tuple[str, str]  # what was checked, and its fault or ""
 PROBES = 5
 PROBE_SECONDS = 3.0
 
@@ -70,37 +70,39 @@ class CheckedAgent:
         return FileStore(self.folder)
 
 
-def failed(looks: list[Look]) -> bool:
-    return any(fault for _, fault in looks)
+def failed(results: list[CheckResult]) -> bool:
+    return any(fault for _, fault in results)
 
 
-def policy(site: SiteFile) -> Look:
+def policy(site: SiteFile) -> CheckResult:
     """A policy that allows nothing is safe, but then no job ever runs, so the administrator is told."""
     return "the policy", "" if site.policy.images else "allows no image: name patterns in policy.images"
 
 
-async def route(agent: CheckedAgent) -> list[Look]:
+async def route(agent: CheckedAgent) -> list[CheckResult]:
     """Checks the steps from the silo to the hub, as far as they work. Raises ApiError for the silo's own cluster."""
     password_guard.install(agent.store.proxy_notes())
     async with contextlib.AsyncExitStack() as stack:
         hub_credentials = stack.enter_context(contextlib.closing(HubCredentials(agent.given_file)))
-        looks, entrance = await _access(agent, hub_credentials)
-        if failed(looks):
+        results, entrance = await _check_access(agent, hub_credentials)
+        if failed(results):
             if agent.has_run and entrance is not None:
-                looks.append(("the agent", NOT_REACHED))
-            return looks
+                results.append(("the agent", NOT_REACHED))
+            return results
         if entrance is not None:
             hub_credentials.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, lambda: entrance))
-        return looks + await _at_hub(agent, hub_credentials)
+        return results + await _check_at_hub(agent, hub_credentials)
 
 
-async def _access(agent: CheckedAgent, hub_credentials: HubCredentials) -> tuple[list[Look], dial.Entrance | None]:
+async def _check_access(
+    agent: CheckedAgent, hub_credentials: HubCredentials
+) -> tuple[list[CheckResult], dial.Entrance | None]:
     """Puts the silo's kubeconfig into ``hub_credentials``. Returns the checked steps, and the entrance if any."""
     if agent.given_file is not None or agent.given_secret:
         for secret in (agent.given_secret, agent.secret):
             if agent.cluster is not None and secret:
                 await credentials.fetch(agent.cluster, agent.namespace, secret, hub_credentials)
-        return _site_file(agent.site, None), None
+        return _check_site_file(agent.site, None), None
     try:
         membership = await agent.store.load()
     except (kube.ApiError, AccessError, JoinError) as error:
@@ -110,28 +112,29 @@ async def _access(agent: CheckedAgent, hub_credentials: HubCredentials) -> tuple
     if membership.silo != agent.site.silo:
         return [("joining", f"{agent.store.where} is of silo {membership.silo}; give that silo's site file")], None
     entrance = membership.entrance()
-    looks = _site_file(agent.site, entrance)
+    results = _check_site_file(agent.site, entrance)
     if entrance is not None:
-        looks += await connection(entrance)
+        results += await connection(entrance)
     if not membership.joined:
-        return [*looks, ("joining", NOT_JOINED)], entrance
+        return [*results, ("joining", NOT_JOINED)], entrance
     hub_credentials.adopt(membership.kubeconfig)
-    if not failed(looks):
-        looks.append(("joining", ""))
-    return looks, entrance
+    if not failed(results):
+        results.append(("joining", ""))
+    return results, entrance
 
 
-def _site_file(site: SiteFile, entrance: dial.Entrance | None) -> list[Look]:
+def _check_site_file(site: SiteFile, entrance: dial.Entrance | None) -> list[CheckResult]:
     fault = route_fault(site, through_entrance=entrance is not None)
     return [("the site file", fault)] if fault else []
 
 
-async def connection(entrance: dial.Entrance) -> list[Look]:
-    """Opens a tunnel, and returns its steps up to the first that fails. With a proxy, that looks up the hub's name. A
-    silo that has not joined has no identity yet."""
+async def connection(entrance: dial.Entrance) -> list[CheckResult]:
+    """Opens a tunnel, and returns its steps up to the first that fails."""
     first: tuple[str, ...] = ()
+    # A silo that has not joined has no identity to prove yet.
     proves = [dial.IDENTITY] if entrance.key is not None else []
     try:
+        # A proxy looks up the hub's name and connects to it, so those two steps cannot be seen from here.
         first = (dial.PROXY,) if entrance.proxy() else (dial.NAME, dial.CONNECTION)
         async with dial.dial(entrance, protocol.API if proves else protocol.JOIN) as tunnel:
             last = "clock", skew_fault(tunnel.hub_time, time.time()) or ""
@@ -143,70 +146,70 @@ async def connection(entrance: dial.Entrance) -> list[Look]:
     return [*((step, "") for step in passed), last]
 
 
-async def _at_hub(agent: CheckedAgent, hub_credentials: HubCredentials) -> list[Look]:
+async def _check_at_hub(agent: CheckedAgent, hub_credentials: HubCredentials) -> list[CheckResult]:
     """Makes the first call of an agent, and asks for the real agent's heartbeat."""
     try:
-        reach = hub_credentials.read()
+        access = hub_credentials.read()
         api = hub_credentials.client()
     except AccessError as error:
         return [("the hub", str(error))]
     try:
-        await api.list(kube.FEDERATED_CLIENT, reach.namespace)
+        await api.list(kube.FEDERATED_CLIENT, access.namespace)
         if not agent.has_run:
             return [("the hub", "")]
-        _, heard = await heartbeat.read(api, reach.namespace)
+        _, last_beat = await heartbeat.read(api, access.namespace)
     except (kube.ApiError, AccessError) as error:
         remedy = HUB_REMEDIES.get(error.status, "") if isinstance(error, kube.ApiError) else ""
-        return [("the hub", f"{reach.server}: {error}{remedy}")]
+        return [("the hub", f"{access.server}: {error}{remedy}")]
     finally:
         await api.close()
-    return [("the hub", ""), ("the agent", await _agent_fault(agent, heard))]
+    return [("the hub", ""), ("the agent", await _agent_fault(agent, last_beat))]
 
 
-async def _agent_fault(agent: CheckedAgent, heard: str) -> str:
-    """The agent may have other settings than this command. ``heard``: the time of its last heartbeat, or ""."""
+async def _agent_fault(agent: CheckedAgent, last_beat: str) -> str:
+    """The agent may have other settings than this command. ``last_beat``: the time of its last heartbeat, or ""."""
     refused_at = await password_guard.refusal_of_agent(agent.store.proxy_notes())
     if refused_at is not None:
         remedy = "start the agent with the right one"
         return f"the proxy has refused its password; {refused_passwords.pause(refused_at)}; {remedy}"
     remedy = "start it, or see its log: its proxy settings may differ from this command's"
-    if not heard:
+    if not last_beat:
         return f"the hub has never heard it; {remedy}"
-    silent = time.time() - datetime.datetime.fromisoformat(heard).timestamp()
-    if silent > heartbeat.LEASE_SECONDS:
-        return f"the hub has not heard it for {silent:.0f} s, if its clock agrees with this machine's; {remedy}"
+    silent_seconds = time.time() - datetime.datetime.fromisoformat(last_beat).timestamp()
+    if silent_seconds > heartbeat.LEASE_SECONDS:
+        return f"the hub has not heard it for {silent_seconds:.0f} s, if its clock agrees with this machine's; {remedy}"
     return ""
 
 
-async def resources(agent: CheckedAgent) -> list[Look]:
+async def resources(agent: CheckedAgent) -> list[CheckResult]:
     """Checks what the backend needs to start clients. Slurm's compute nodes may see other files than this machine."""
     site = agent.site
-    looks = []
+    results = []
     if agent.cluster is None and listener.is_missing(agent.folder):
-        looks.append(("the outlet", f"does not run; see the agent's log, and {agent.folder / listener.LOG_FILE}"))
+        results.append(("the outlet", f"does not run; see the agent's log, and {agent.folder / listener.LOG_FILE}"))
     if site.container is not None:
-        looks += await asyncio.to_thread(check_containers, site)
+        results += await asyncio.to_thread(check_containers, site)
     elif site.process is not None:
         python = str(site.process.python)
-        looks.append(("process.python", "" if shutil.which(python) else f"{python} cannot be run here"))
+        results.append(("process.python", "" if shutil.which(python) else f"{python} cannot be run here"))
         for name, dataset in site.datasets.items():
             if dataset.path is not None:
                 fault = "" if os.access(dataset.path, os.R_OK) else f"{dataset.path} is missing, or cannot be read"
-                looks.append((f"the path of dataset {name}", fault))
+                results.append((f"the path of dataset {name}", fault))
     elif site.slurm is not None:
-        looks.append(
+        results.append(
             (
                 "sbatch (the compute nodes and their datasets are not checked)",
                 "" if shutil.which("sbatch") else "is not on the PATH; run the agent on a login node",
             )
         )
     elif agent.cluster is not None:
-        looks += [look async for look in volumes(agent.cluster, agent.namespace, site)]
-        looks += [look async for look in secrets(agent.cluster, agent.namespace, site)]
+        results += [result async for result in volumes(agent.cluster, agent.namespace, site)]
+        results += [result async for result in secrets(agent.cluster, agent.namespace, site)]
         if site.network.outlet is not None:
-            looks.append(("the outlet", await _outlet_fault(agent.cluster, agent.namespace, site.network.outlet)))
+            results.append(("the outlet", await _outlet_fault(agent.cluster, agent.namespace, site.network.outlet)))
     cluster = (agent.cluster, agent.namespace) if agent.cluster is not None and agent.has_run else None
-    return looks + await check_sources(site, cluster)
+    return results + await check_sources(site, cluster)
 
 
 async def _outlet_fault(silo: kube.Kube, namespace: str, name: str) -> str:
@@ -219,24 +222,24 @@ async def _outlet_fault(silo: kube.Kube, namespace: str, name: str) -> str:
     return f"has no ready pod; see `kubectl describe pods -n {namespace} -l {selector}`"
 
 
-async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[Look]:
+async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[CheckResult]:
     """Checks the volume claims of all datasets."""
     for name, claim in ((name, claim) for name, dataset in site.datasets.items() for claim in dataset.claims):
-        look = f"the volume of dataset {name}"
+        subject = f"the volume of dataset {name}"
         try:
             stored_claim = await silo.get(kube.PVC, claim, namespace)
         except (kube.ApiError, AccessError) as error:
-            yield look, str(error)
+            yield subject, str(error)
             continue
         phase = ((stored_claim or {}).get("status") or {}).get("phase")
         if stored_claim is None:
-            yield look, f"there is no PersistentVolumeClaim {claim} in namespace {namespace}"
+            yield subject, f"there is no PersistentVolumeClaim {claim} in namespace {namespace}"
         elif phase == "Lost":
-            yield look, f"PersistentVolumeClaim {claim} has lost its volume"
+            yield subject, f"PersistentVolumeClaim {claim} has lost its volume"
         elif phase == "Bound":
-            yield look, ""
+            yield subject, ""
         else:  # not a fault: a local volume is bound only when its first pod is placed
-            yield f"{look} (PersistentVolumeClaim {claim} is {phase or 'new'}, not Bound yet)", ""
+            yield f"{subject} (PersistentVolumeClaim {claim} is {phase or 'new'}, not Bound yet)", ""
 
 
 async def enforcement(silo: kube.Kube, namespace: str, selector: str) -> str:
@@ -261,11 +264,11 @@ async def enforcement(silo: kube.Kube, namespace: str, selector: str) -> str:
 
 def _is_ready(pod: kube.Object) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
-    ready = any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+    ready = any((entry["type"], entry["status"]) == ("Ready", "True") for entry in conditions)
     return ready and "deletionTimestamp" not in pod["metadata"]
 
 
-async def secrets(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[Look]:
+async def secrets(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[CheckResult]:
     """Checks the Secrets of all datasets, and their keys."""
     for name, dataset in site.datasets.items():
         for secret, keys in datasets.secrets(dataset).items():

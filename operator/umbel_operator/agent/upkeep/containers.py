@@ -22,11 +22,11 @@ def check_containers(site: SiteFile) -> list[tuple[str, str]]:
         abilities = engine.ask_abilities(site.container.program)
     except engine.EngineError:
         return []
-    looks = []
+    results = []
     for name, dataset in site.datasets.items():
         if dataset.path or dataset.volumes or dataset.secret_env:
-            looks.append((f"the files of dataset {name}", dataset_fault(dataset, abilities)))
-    return looks
+            results.append((f"the files of dataset {name}", dataset_fault(dataset, abilities)))
+    return results
 
 
 def dataset_fault(dataset: SiteDataset, abilities: Abilities) -> str:

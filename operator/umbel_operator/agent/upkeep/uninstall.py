@@ -90,21 +90,21 @@ async def remove_clients(
     record. Those of another hub's agent stay. Raises BackendError."""
     backend = KubernetesBackend(silo, namespace, site.silo, hub_secret)
     record = AuditRecord(RecordSecrets(silo, namespace, site.silo))
-    first = await backend.known()
+    initial = await backend.known()
     watching = asyncio.create_task(backend.watch(lambda _: None))  # a deleted pod shows its rounds only to a watch
     try:
-        while left := await _remaining_clients(silo, namespace, site, backend):
-            await _remove_once(backend, left, site, record)  # a client's NetworkPolicy can go only after its pod
+        while remaining := await _remaining_clients(silo, namespace, site, backend):
+            await _remove_once(backend, remaining, site, record)  # a client's NetworkPolicy can go only after its pod
             if time.monotonic() > end:
                 break
             await asyncio.sleep(LOOK_SECONDS)
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
-        await _record_gone(first, record, say)
+        await _record_gone(initial, record, say)
     await remove_abandoned_snapshots(silo, namespace, site.silo)
-    gave_up = f"gave up waiting for {len(left)} of {len(first)} clients: {', '.join(sorted(left))}"
-    say(gave_up if left else f"{len(first)} clients removed")
+    gave_up = f"gave up waiting for {len(remaining)} of {len(initial)} clients: {', '.join(sorted(remaining))}"
+    say(gave_up if remaining else f"{len(initial)} clients removed")
 
 
 async def remove_local_clients(
@@ -113,16 +113,16 @@ async def remove_local_clients(
     """Like `remove_clients`, outside a cluster. The caller holds ``directory``. Raises BackendError or TimeoutError."""
     backend = local_backend(site, directory)
     record = AuditRecord(RecordFolder(directory.path))
-    first = await backend.known()
-    while left := await backend.known():
+    initial = await backend.known()
+    while remaining := await backend.known():
         if time.monotonic() > end:
-            raise TimeoutError(f"gave up waiting for {', '.join(sorted(left))}; run this command again")
-        await _remove_once(backend, left, site, record)
+            raise TimeoutError(f"gave up waiting for {', '.join(sorted(remaining))}; run this command again")
+        await _remove_once(backend, remaining, site, record)
         await asyncio.sleep(LOOK_SECONDS)
     listener.dismiss(directory)
     remove_abandoned(directory.path)
-    await _record_gone(first, record, say)
-    say(f"{len(first)} clients removed")
+    await _record_gone(initial, record, say)
+    say(f"{len(initial)} clients removed")
 
 
 def describe_remains(directory: StateDirectory, site: SiteFile) -> Iterator[str]:
@@ -159,4 +159,4 @@ async def _remaining_clients(silo: kube.Kube, namespace: str, site: SiteFile, ba
     """Returns the names of the clients that are left, also of those that have only a pod that is ending."""
     pods = await silo.list(kube.POD, namespace, selector=f"{SILO}={site.silo},{CLIENT}")
     with_pods = {pod["metadata"]["labels"][CLIENT] for pod in pods}
-    return await backend.known() | with_pods - await backend.foreign()
+    return await backend.known() | (with_pods - await backend.foreign())

@@ -230,7 +230,7 @@ def _describe(site: SiteFile, site_file: Path | None, backend: BackendName) -> N
         click.echo(f"  {choice}")
 
 
-def _show(looks: list[check.Look]) -> int:
+def _show(looks: list[check.CheckResult]) -> int:
     """Prints the results, and returns the exit code."""
     for what, fault in looks:
         click.echo(f"{what}: {fault or 'good'}")

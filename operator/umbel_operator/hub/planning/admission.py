@@ -204,8 +204,8 @@ def _was_admitted(obj: Object, observed: Observed) -> bool:
 
 def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
     """Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own."""
-    asked = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
-    devices = {name for name, amount in asked.items() if "/" in name and str(amount) != "0"}
+    amounts = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
+    devices = {name for name, amount in amounts.items() if "/" in name and str(amount) != "0"}
     places = {CLIENT_SLOT} if site.max_clients is not None else set()
     return frozenset({name for name in devices if not name.startswith("umbel.dev/")} | places)
 

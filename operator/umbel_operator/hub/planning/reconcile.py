@@ -84,7 +84,9 @@ def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float
     if outcome is None or not _expired(obj, now) or lingers(outcome, obj, observed, pod, now):
         return plan
     # The job's time to live is over. It is deleted only once its volume says where the model is.
-    volume_writes = [a for a in plan.actions if isinstance(a, Apply) and a.obj["kind"] == "PersistentVolumeClaim"]
+    volume_writes = [
+        action for action in plan.actions if isinstance(action, Apply) and action.obj["kind"] == "PersistentVolumeClaim"
+    ]
     return replace(plan, actions=tuple(volume_writes)) if volume_writes else JobPlan(delete_job=True)
 
 
@@ -99,12 +101,9 @@ def _plan_job(obj: Object, observed: Observed, pod: PodState, settings: HubSetti
             parsed = parsed.begun_earlier()
         _check_config_unchanged(parsed, running)
         job, shortage = _resolve_silos(parsed, observed, running)
-        if (
-            parsed.spec.continue_from
-            and not earlier_job.recorded(obj)
-            and not recorded_outcome(obj.get("status") or {})
-        ):
-            return _before_continuing(obj, parsed, observed, now)
+        needs_earlier_job = parsed.spec.continue_from and not earlier_job.recorded(obj)
+        if needs_earlier_job and not recorded_outcome(obj.get("status") or {}):
+            return _plan_wait_for_earlier_job(obj, parsed, observed, now)
     except JobError as error:
         return _plan_invalid_job(obj, observed, settings, running, str(error), now)
     if job is None and recorded_outcome(obj.get("status") or {}):
@@ -126,7 +125,7 @@ def _plan_job(obj: Object, observed: Observed, pod: PodState, settings: HubSetti
     actions = [*objects.writes(view, [target for target in wanted if key(target) not in settled])]
     actions += objects.clients_to_delete(view)
     actions += objects.lost_pod(view)
-    actions += _terms(view)
+    actions += _plan_server_terms(view)
     actions += _status_actions(obj, status.build(view, pod, waiting))
     actions += _announce_defaults(view)
     lingering = stage.outcome is not None and stage.server_runs
@@ -144,9 +143,9 @@ def _silo_statuses(
         name = names.client(settings.trust_domain, identity.namespace, identity.name, silo)
         if name in observed.clients:
             clients[silo] = observed.clients[name]
-        trouble = observed.write_failures.get(("FederatedClient", names.silo_namespace(silo), name))
-        if trouble is not None:
-            write_failures[silo] = trouble.message
+        failure = observed.write_failures.get(("FederatedClient", names.silo_namespace(silo), name))
+        if failure is not None:
+            write_failures[silo] = failure.message
         elif (fault := observed.request_faults.get(name)) is not None:
             write_failures[silo] = f"its certificate request is refused: {fault}"
             refused.add(silo)
@@ -190,17 +189,17 @@ def _with_first_defaults(parsed: FederatedJob, running: Object | None) -> Federa
         return parsed
     strategy = parsed.spec.strategy
     rounds = parsed.spec.rounds
-    first = {name: float(value) for name, value in running["strategy"]["parameters"].items()}
+    first_parameters = {name: float(value) for name, value in running["strategy"]["parameters"].items()}
     of_strategy = {
-        "parameters": first | dict(strategy.parameters),
+        "parameters": first_parameters | dict(strategy.parameters),
         "weighting": strategy.weighting or running["strategy"].get("weighting"),
     }
     of_rounds = {
         "partial_updates": rounds.partial_updates or running["rounds"].get("partialUpdates"),
         "selection": rounds.selection or running["rounds"].get("selection"),
     }
-    kept = {"strategy": strategy.model_copy(update=of_strategy), "rounds": rounds.model_copy(update=of_rounds)}
-    return parsed.model_copy(update={"spec": parsed.spec.model_copy(update=kept)})
+    sections = {"strategy": strategy.model_copy(update=of_strategy), "rounds": rounds.model_copy(update=of_rounds)}
+    return parsed.model_copy(update={"spec": parsed.spec.model_copy(update=sections)})
 
 
 def _resolve_silos(parsed: FederatedJob, observed: Observed, running: Object | None) -> tuple[FederatedJob | None, str]:
@@ -218,7 +217,7 @@ def _resolve_silos(parsed: FederatedJob, observed: Observed, running: Object | N
     return manifest.resolve(parsed.model_copy(update={"spec": with_silos})), ""
 
 
-def _before_continuing(obj: Object, parsed: FederatedJob, observed: Observed, now: float) -> JobPlan:
+def _plan_wait_for_earlier_job(obj: Object, parsed: FederatedJob, observed: Observed, now: float) -> JobPlan:
     """Waits for the earlier job, and then records it. Raises JobError."""
     waits = earlier_job.awaited(parsed, observed)
     if waits:
@@ -246,7 +245,7 @@ def _plan_invalid_job(
         running = {**running, "suspend": obj["spec"]["suspend"]}  # a job can be suspended although its spec is invalid
     if running is not None and running != obj["spec"]:
         plan = reconcile({**obj, "spec": running}, observed, settings, now)
-        after = next((a.status for a in plan.actions if isinstance(a, SetStatus)), before)
+        after = next((action.status for action in plan.actions if isinstance(action, SetStatus)), before)
         others = [action for action in plan.actions if not isinstance(action, SetStatus | RecordEvent)]
         return replace(plan, actions=(*others, *_status_actions(obj, with_refusal(after))), delete_job=False)
     if has_begun(obj, observed) and not recorded_outcome(before):
@@ -335,7 +334,7 @@ def _expires(obj: Object) -> float | None:
 # ---- the server and the status
 
 
-def _terms(view: JobView) -> Iterator[SendTerms]:
+def _plan_server_terms(view: JobView) -> Iterator[SendTerms]:
     answer = view.observed.server.status
     if answer is None or answer["phase"] in ("Complete", "Failed") or answer.get("uid") != view.identity.uid:
         return
@@ -351,7 +350,7 @@ def _terms(view: JobView) -> Iterator[SendTerms]:
         rounds.updates or usual_updates(spec, len(spec.quorum_silos)),
         rounds.quorum or 1,
         spec.model.output.uri,
-        frozenset(s.participant.name for s in view.silos if s.member and s.reason in reasons.QUEUED),
+        frozenset(silo.participant.name for silo in view.silos if silo.member and silo.reason in reasons.QUEUED),
         spec.settings().own,
         pinned_keys(view),
         starting_silos(view.job, view.silos),
@@ -398,7 +397,7 @@ def _seconds_until_next_reconcile(view: JobView) -> float:
         moments.append(view.admission.until - now)
     if view.silence is not None and not view.silence.is_reported:
         moments.append(view.silence.seconds_left)
-    moments += [trouble.until - now for trouble in view.observed.write_failures.values() if trouble.until > now]
+    moments += [failure.until - now for failure in view.observed.write_failures.values() if failure.until > now]
     if any(occupant.is_leaving for occupant in view.observed.occupants.values()):
         moments.append(GOING_SECONDS)
     if view.observed.pod_node_lost is not None:
@@ -417,10 +416,10 @@ def pinned_keys(view: JobView) -> dict[str, str]:
 
     Returns the fingerprints by silo.
     """
-    return {silo: _pin(view, view.client(silo)) for silo in view.members if view.observed.silos[silo].invited}
+    return {silo: _pinned_key(view, view.client(silo)) for silo in view.members if view.observed.silos[silo].invited}
 
 
-def _pin(view: JobView, name: str) -> str:
+def _pinned_key(view: JobView, name: str) -> str:
     observed = view.observed
     requested = (observed.clients.get(name, {}).get("status") or {}).get("certificateRequest")
     if not requested or name in observed.request_faults or name not in observed.certificates:

@@ -99,13 +99,13 @@ def _with_times(round_: Mapping[str, Any], view: JobView, before: Mapping[str, A
     if view.stage.outcome is not None or not view.stage.server_runs or not is_training(server):
         return untimed
     times = zip(TIMES, (server.times.deadline, server.times.expected_end), strict=True)
-    known = {name: at for name, at in times if at is not None}
+    known_times = {name: at for name, at in times if at is not None}
     # An operator that has lost sight of the server for a moment takes the times anew. That is worth no write.
     if untimed.items() <= before.items() and "deadline" in before:
-        unmoved = all(name in before and is_same_time(at, seconds(before[name])) for name, at in known.items())
-        if unmoved or "deadline" not in known:
+        unmoved = all(name in before and is_same_time(at, seconds(before[name])) for name, at in known_times.items())
+        if unmoved or "deadline" not in known_times:
             return dict(before)
-    return untimed | {name: timestamp(at) for name, at in known.items()}
+    return untimed | {name: timestamp(at) for name, at in known_times.items()}
 
 
 def _edits_without_effect(view: JobView) -> list[Condition]:
@@ -126,15 +126,15 @@ def _warnings(answer: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _training_warning(answer: Mapping[str, Any], before: Object) -> Iterable[Condition]:
-    """Has the server's warnings, and outlasts the server. Its reason is the kind of the last one."""
+    """Yields the condition with the server's warnings, which outlasts the server. Its reason is the last one's kind."""
     warnings = answer.get("warnings")
-    kept = find(before.get("conditions"), reasons.TRAINING_WARNING)
+    previous = find(before.get("conditions"), reasons.TRAINING_WARNING)
     if warnings:
         yield Condition(reasons.TRAINING_WARNING, "True", list(warnings)[-1], "\n".join(warnings.values()))
-    elif kept and answer:
+    elif previous and answer:
         yield Condition(reasons.TRAINING_WARNING, "False", silo_table.RECOVERED)
-    elif kept:
-        yield Condition(reasons.TRAINING_WARNING, kept["status"], kept["reason"], kept["message"])
+    elif previous:
+        yield Condition(reasons.TRAINING_WARNING, previous["status"], previous["reason"], previous["message"])
 
 
 def _admitted(view: JobView) -> Iterable[Condition]:
@@ -181,17 +181,17 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
     old = before.get("conditions")
     for condition in after["conditions"]:
         was = find(old, condition["type"])
-        same = (was.get("status"), was.get("reason")) == (condition["status"], condition["reason"])
-        if condition["type"] == reasons.ADMITTED and condition["reason"] in reasons.WAITS and not same:
+        is_unchanged = (was.get("status"), was.get("reason")) == (condition["status"], condition["reason"])
+        if condition["type"] == reasons.ADMITTED and condition["reason"] in reasons.WAITS and not is_unchanged:
             events.append(RecordEvent("Normal", condition["reason"], condition["message"]))
-        elif condition["reason"] == reasons.SERVER_TOO_OLD and not same:
+        elif condition["reason"] == reasons.SERVER_TOO_OLD and not is_unchanged:
             events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
         elif condition["reason"] == reasons.SERVER_NOT_ANSWERING and "completionTime" in after:
             continue  # the job has ended, so the operator needs no more answers
         elif condition["reason"] == reasons.SOME_NOT_READY:
             if "completionTime" not in after and _has_new_trouble(condition, was):
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
-        elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not same and _worth_telling(condition):
+        elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not is_unchanged and _worth_telling(condition):
             warning = condition["type"] in WARNINGS or condition["status"] == "False"
             name = condition["type"] if condition["status"] == "True" else condition["reason"]
             events.append(
@@ -251,8 +251,8 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
             "Written" if written else "OutputFailed",
             job.spec.model.output.uri if written else output["message"],
         )
-    elif kept := find(before.get("conditions"), reasons.OUTPUT_WRITTEN):
-        yield Condition(reasons.OUTPUT_WRITTEN, kept["status"], kept["reason"], kept["message"])
+    elif previous := find(before.get("conditions"), reasons.OUTPUT_WRITTEN):
+        yield Condition(reasons.OUTPUT_WRITTEN, previous["status"], previous["reason"], previous["message"])
 
 
 def _reachability(view: JobView) -> str:
@@ -272,10 +272,10 @@ def _too_many_denials(view: JobView) -> str:
     counted = counting(view.job, view.silos)
     quorum = needed(view.obj, view.job, view.observed)
     kept_out = (reasons.SILO_SUSPENDED, reasons.NOT_ADMITTED)  # by the hub, not by the silo
-    left = sum(silo.reason in kept_out or not silo_table.has_denied(silo) for silo in counted)
-    if left >= min(quorum, len(counted)):
+    remaining = sum(silo.reason in kept_out or not silo_table.has_denied(silo) for silo in counted)
+    if remaining >= min(quorum, len(counted)):
         return ""
-    return f"{reasons.TOO_MANY_DENIALS}: it needs {quorum}, and has {left} left"
+    return f"{reasons.TOO_MANY_DENIALS}: it needs {quorum}, and has {remaining} left"
 
 
 def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
@@ -388,8 +388,12 @@ def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, An
     if ended and before:
         return dict(before)
     if job.spec.app.program is not None:
-        asked = max(answer.get("round", 0), before.get("number", 0))  # a restarted program may ask some again
-        return {"number": asked, "attempt": 0, "progress": f"{asked} question" + ("s" if asked != 1 else "")}
+        questions = max(answer.get("round", 0), before.get("number", 0))  # a restarted program may ask some again
+        return {
+            "number": questions,
+            "attempt": 0,
+            "progress": f"{questions} question" + ("s" if questions != 1 else ""),
+        }
     total = job.spec.rounds.total
     if not answer:
         return {"number": 0, "attempt": 0, **before, "total": total, "progress": f"{before.get('number', 0)}/{total}"}

@@ -35,15 +35,15 @@ def job_for_config_map(view: JobView) -> FederatedJob:
     if running is None or not _keeps_timeouts(view):
         return view.job
     spec = view.job.spec
-    kept = _timeouts_in(running)
+    in_force = _timeouts_in(running)
     rounds = spec.rounds.model_copy(
         update={
-            "timeout_seconds": kept["timeoutSeconds"],
+            "timeout_seconds": in_force["timeoutSeconds"],
             "grace_seconds": float(running["rounds"]["graceSeconds"]),  # JSON has written 60.0 as 60
-            "gather_seconds": kept["gatherSeconds"],
+            "gather_seconds": in_force["gatherSeconds"],
         }
     )
-    evaluation = spec.evaluation.model_copy(update={"timeout_seconds": kept["evaluationTimeoutSeconds"]})
+    evaluation = spec.evaluation.model_copy(update={"timeout_seconds": in_force["evaluationTimeoutSeconds"]})
     return view.job.model_copy(update={"spec": spec.model_copy(update={"rounds": rounds, "evaluation": evaluation})})
 
 
@@ -52,12 +52,13 @@ def refuse_edits(view: JobView) -> Iterator[Condition]:
     is_too_old = view.observed.server.status is not None and _keeps_timeouts(view)
     if view.running is None or not is_too_old or view.stage.outcome is not None:
         return
-    kept = _timeouts_in(view.running)
+    in_force = _timeouts_in(view.running)
     wanted = _resolved_timeouts(view.job)
-    edited = [key for key in FIELDS if wanted[key] != kept[key]]
+    edited = [key for key in FIELDS if wanted[key] != in_force[key]]
     if edited:
         unchanged = ", ".join(
-            f"spec.{'.'.join(FIELDS[key])} is still {'unset' if kept[key] is None else kept[key]}" for key in edited
+            f"spec.{'.'.join(FIELDS[key])} is still {'unset' if in_force[key] is None else in_force[key]}"
+            for key in edited
         )
         message = (
             f"{unchanged}: the job's image has Umbel 0.5 or earlier, whose server reads its timeouts only when it "

@@ -199,8 +199,8 @@ def _was_just_vacated(silo: str, queue: JobQueue, now: float) -> bool:
 
 
 def _needs(turn: Turn, silo: str) -> frozenset[str]:
-    named = turn.request.needs[silo]
-    return named | turn.lacked[silo] if silo in turn.lacked else named
+    """Returns what the manifest names in this silo, and what the client was found to lack there."""
+    return turn.request.needs[silo] | turn.lacked.get(silo, frozenset())
 
 
 def _overlap(one: frozenset[str], other: frozenset[str]) -> bool:

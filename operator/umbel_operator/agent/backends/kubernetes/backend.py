@@ -84,19 +84,19 @@ class KubernetesBackend:
         if client is not None and any(job_uid(obj) in foreign for obj in (*deployments, *secrets, *policies)):
             remedy = "give the hubs different trust domains, or delete what an earlier agent has left"
             logs.warning(f"another agent's client has this name: {remedy}", client=name)
-            words = "the silo has another client of this name; the agent's log says what to do"
-            raise BackendError(REFUSED, words, temporary=False)
+            message = "the silo has another client of this name; the agent's log says what to do"
+            raise BackendError(REFUSED, message, temporary=False)
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
-        seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(data_claims), None), missing)
-        seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}), snapshots=tuple(snapshots))
+        objects = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(data_claims), None), missing)
+        objects = replace(objects, watched_rounds=self._watched_rounds.get(name, {}), snapshots=tuple(snapshots))
         if client is None and not (deployments or policies or pods):
             self._watched_rounds.pop(name, None)
         if client is not None and site.network.outlet is not None:
-            seen = replace(seen, outlet=await self._outlet(site.network.outlet))
+            objects = replace(objects, outlet=await self._outlet(site.network.outlet))
         if client is not None and client.continues is not None:
-            seen = replace(seen, earlier_volume=await self._state_volume(client.continues))
-        return PodClient(client, site, seen.without(foreign), self._namespace, self._image)
+            objects = replace(objects, earlier_volume=await self._state_volume(client.continues))
+        return PodClient(client, site, objects.without(foreign), self._namespace, self._image)
 
     async def _foreign_jobs(self, name: str, client: FederatedClient | None, objects: list[Object]) -> set[str]:
         """Returns the uids of another hub's jobs that have a client of this name. Objects of the client's own job are
@@ -190,9 +190,9 @@ class KubernetesBackend:
             if obj:
                 name = (obj["metadata"].get("labels") or {}).get(CLIENT)
                 if name:
-                    known = self._watched_rounds.get(name)
+                    rounds_before = self._watched_rounds.get(name)
                     if kind == kube.POD:
-                        rounds = diagnosis.rounds_until_stopped([obj], known)
+                        rounds = diagnosis.rounds_until_stopped([obj], rounds_before)
                         if rounds:
                             self._watched_rounds[name] = rounds
                     changed(name)
@@ -223,8 +223,8 @@ class KubernetesBackend:
         if labels is None or _client_of(labels) == _client_of(obj["metadata"]["labels"]):
             return
         logs.warning("not written, because it does not belong to this agent; delete or rename it", kind=kind, name=name)
-        words = f"the silo has another {kind} with the name that the client needs; the agent's log names it"
-        raise BackendError(REFUSED, words, temporary=False)
+        message = f"the silo has another {kind} with the name that the client needs; the agent's log names it"
+        raise BackendError(REFUSED, message, temporary=False)
 
     async def _apply(self, obj: Object) -> None:
         """If a policy of the cluster refuses to scale a client down, its Deployment is deleted, so that it ends."""
@@ -268,16 +268,16 @@ async def _translated(call: Awaitable[T]) -> T:
     except kube.ApiError as error:
         logs.warning("the silo's cluster answered with an error", status=error.status, error=error.message)
         if error.status == 403 and "exceeded quota" in error.message:
-            words = "a quota of the silo's cluster leaves no room for an object; the agent's log names it"
-            raise BackendError(REFUSED, words, temporary=False) from None
+            message = "a quota of the silo's cluster leaves no room for an object; the agent's log names it"
+            raise BackendError(REFUSED, message, temporary=False) from None
         if error.status in (401, 403):
-            words = f"the silo's cluster forbids the agent what it needs to do ({error.status})"
-            raise BackendError(FORBIDDEN, words, temporary=False) from None
+            message = f"the silo's cluster forbids the agent what it needs to do ({error.status})"
+            raise BackendError(FORBIDDEN, message, temporary=False) from None
         if error.temporary:
-            words = "the silo's cluster does not answer its agent"
-            raise BackendError(UNREACHABLE, words, temporary=True) from None
-        words = f"the silo's cluster refuses an object ({error.status} {error.reason}); the agent's log says why"
-        raise BackendError(REFUSED, words, temporary=False) from None
+            message = "the silo's cluster does not answer its agent"
+            raise BackendError(UNREACHABLE, message, temporary=True) from None
+        message = f"the silo's cluster refuses an object ({error.status} {error.reason}); the agent's log says why"
+        raise BackendError(REFUSED, message, temporary=False) from None
 
 
 async def find_agent_image(api: kube.Kube, namespace: str) -> AgentImage | None:

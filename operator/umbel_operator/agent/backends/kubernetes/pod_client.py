@@ -88,18 +88,18 @@ class PodClient:
         self,
         client: FederatedClient | None,
         site: SiteFile,
-        seen: ClusterObjects,
+        objects: ClusterObjects,
         namespace: str,
         image: AgentImage | None = None,
     ) -> None:
         self._image = image
-        self._asked = client
+        self._client_if_present = client
         self._site = site
-        self._seen = seen
+        self._objects = objects
         self._namespace = namespace
         self._snapshot: ClientSnapshot | None = None
         if client is not None and database_of(site, client.dataset) is not None:
-            self._snapshot = ClientSnapshot(client, site, seen.snapshots, namespace, image)
+            self._snapshot = ClientSnapshot(client, site, objects.snapshots, namespace, image)
             complete = self._snapshot.state.snapshot
             if complete is not None:
                 location = {"volume_claim": self._snapshot.name, "sub_path": complete.file}
@@ -108,12 +108,12 @@ class PodClient:
     @property
     def _client(self) -> FederatedClient:
         """Only `stop` and `retain_or_remove_state` may be called if the FederatedClient is gone."""
-        assert self._asked is not None
-        return self._asked
+        assert self._client_if_present is not None
+        return self._client_if_present
 
     @property
     def key(self) -> identity.PrivateKey | None:
-        secret = self._own(self._seen.secrets)
+        secret = self._own(self._objects.secrets)
         try:
             return identity.load_key(base64.b64decode(((secret or {}).get("data") or {})["tls.key"]))
         except (KeyError, ValueError):
@@ -122,43 +122,45 @@ class PodClient:
     @property
     def first_started(self) -> float | None:
         """The state volume is made for the first start, and outlives all other objects."""
-        created_at = ((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
+        created_at = ((self._own(self._objects.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
         return seconds(created_at) if created_at else None
 
     @property
     def state_id(self) -> str:
-        return str(((self._own(self._seen.volumes) or {}).get("metadata") or {}).get("uid", ""))
+        return str(((self._own(self._objects.volumes) or {}).get("metadata") or {}).get("uid", ""))
 
     @property
     def runs(self) -> bool:
-        deployment = self._own(self._seen.deployments)
+        deployment = self._own(self._objects.deployments)
         return deployment is not None and bool(deployment["spec"].get("replicas"))
 
     @property
     def is_pending(self) -> bool:
-        return bool(self._seen.deployments) and not running(self._seen.pods) and not queued(self._seen.pods)
+        return bool(self._objects.deployments) and not running(self._objects.pods) and not queued(self._objects.pods)
 
     @property
     def final_round(self) -> int | None:
-        return final_round(self._seen.pods, self._client.job.uid)
+        return final_round(self._objects.pods, self._client.job.uid)
 
     @property
     def rounds_sent(self) -> str | None:
-        reported = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
+        reported = map(rounds_sent, last_messages(self._objects.pods, self._client.job.uid))
         return next((rounds for rounds in reported if rounds is not None), None)
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
-        return rounds_until_stopped(self._seen.pods, self._seen.watched_rounds)
+        return rounds_until_stopped(self._objects.pods, self._objects.watched_rounds)
 
     @property
     def code_failed(self) -> bool:
-        return any(map(code_failed, last_messages(self._seen.pods, self._client.job.uid)))
+        return any(map(code_failed, last_messages(self._objects.pods, self._client.job.uid)))
 
     @property
     def has_remains(self) -> bool:
-        seen = self._seen
-        return bool(seen.deployments or seen.pods or seen.secrets or seen.network_policies or seen.snapshots)
+        objects = self._objects
+        return bool(
+            objects.deployments or objects.pods or objects.secrets or objects.network_policies or objects.snapshots
+        )
 
     @property
     def snapshot_state(self) -> SnapshotState | None:
@@ -170,24 +172,24 @@ class PodClient:
 
     def remove_snapshots(self, draft: Draft) -> None:
         """Kubernetes keeps a deleted claim until the client's pod has ended."""
-        remove_snapshots(self._seen.snapshots, draft)
+        remove_snapshots(self._objects.snapshots, draft)
 
     def remove_earlier_jobs(self, draft: Draft) -> None:
-        remove_snapshots(self._snapshot.leftovers if self._snapshot is not None else self._seen.snapshots, draft)
-        for volume in self._seen.volumes:
+        remove_snapshots(self._snapshot.leftovers if self._snapshot is not None else self._objects.snapshots, draft)
+        for volume in self._objects.volumes:
             if not self._is_own(volume):
                 self._retain_or_delete(volume, draft)
         draft.actions += [
             _delete("Deployment", obj)
-            for obj in self._seen.deployments
+            for obj in self._objects.deployments
             if not self._is_own(obj) and "deletionTimestamp" not in obj["metadata"]
         ]
 
     def make_key(self, draft: Draft) -> None:
-        if _is_terminating(self._seen.secrets):
+        if _is_terminating(self._objects.secrets):
             draft.look_again(GOING_SECONDS)
             return
-        draft.actions += [_delete("Secret", secret) for secret in self._seen.secrets]
+        draft.actions += [_delete("Secret", secret) for secret in self._objects.secrets]
         draft.actions.append(CreateKeySecret(manifests.key_secret(self._client, self._namespace)))
         draft.look_again(0.0)
 
@@ -197,7 +199,7 @@ class PodClient:
     def install(self, draft: Draft, privacy: str) -> None:
         client = self._client
         wanted = manifests.certificate_secret(client, self._namespace, client.certificate, client.authorities, privacy)
-        secret = self._own(self._seen.secrets) or {}
+        secret = self._own(self._objects.secrets) or {}
         data = secret.get("data") or {}
         if _differs(wanted, secret) or any(data.get(name) != value for name, value in wanted["data"].items()):
             draft.actions.append(ApplyObject(wanted))
@@ -206,93 +208,93 @@ class PodClient:
         """Writes the Deployment and what it needs."""
         client = self._client
         site = self._site
-        seen = self._seen
-        existing = self._own(seen.deployments)
+        objects = self._objects
+        existing = self._own(objects.deployments)
         server = client.server or (manifests.server_of(existing) if existing else None)
-        if server is not None and seen.outlet is not None:
-            server = through_outlet(server, seen.outlet.address)
-        if _is_terminating(seen.deployments):
+        if server is not None and objects.outlet is not None:
+            server = through_outlet(server, objects.outlet.address)
+        if _is_terminating(objects.deployments):
             draft.look_again(GOING_SECONDS)
         elif self._lacks_outlet and wanted:
             draft.look_again(OUTLET_SECONDS)
         elif server is not None and (existing or wanted):
             if wanted:
                 self._ensure_volume(draft)
-            policy = manifests.network_policy(client, site, self._namespace, server, seen.outlet)
-            before = self._own(seen.network_policies)
+            policy = manifests.network_policy(client, site, self._namespace, server, objects.outlet)
+            before = self._own(objects.network_policies)
             if not self._lacks_outlet and (before is None or _differs(policy, before)):
                 draft.actions.append(ApplyObject(policy))
             replicas = int(wanted)
             # What is added before `checked` is in the Deployment's digest, so a change of it restarts the client.
             deployment = manifests.deployment(client, site, self._namespace, server, replicas)
-            if seen.outlet is not None:
-                deployment = manifests.without_proxy_for(deployment, seen.outlet.host)
-            if seen.earlier_volume:
-                deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
+            if objects.outlet is not None:
+                deployment = manifests.without_proxy_for(deployment, objects.outlet.host)
+            if objects.earlier_volume:
+                deployment = manifests.with_earlier_state(deployment, client, objects.earlier_volume)
             checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
             if (
                 existing is None
                 or _needs_restart(deployment, existing)
                 or client_variables.table_changed(client, site, manifests.table_digest_of(existing))
                 or existing["spec"].get("replicas") != replicas
-                or needs_other_image(checked, existing, seen.pods)
+                or needs_other_image(checked, existing, objects.pods)
             ):
                 draft.actions.append(ApplyObject(manifests.with_table(with_probe(checked), client, site)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
-        seen = self._seen
-        for kind, objects in (
-            ("Deployment", seen.deployments),
-            ("Secret", seen.secrets),
-            ("NetworkPolicy", () if seen.pods else seen.network_policies),
+        objects = self._objects
+        for kind, of_kind in (
+            ("Deployment", objects.deployments),
+            ("Secret", objects.secrets),
+            ("NetworkPolicy", () if objects.pods else objects.network_policies),
         ):
-            draft.actions += [_delete(kind, obj) for obj in objects if "deletionTimestamp" not in obj["metadata"]]
+            draft.actions += [_delete(kind, obj) for obj in of_kind if "deletionTimestamp" not in obj["metadata"]]
         self.remove_snapshots(draft)
 
     def retain_or_remove_state(self, draft: Draft) -> None:
-        for volume in self._seen.volumes:
+        for volume in self._objects.volumes:
             self._retain_or_delete(volume, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
         if self._lacks_outlet:
             return not_ready(OUTLET_MISSING, "the silo's outlet is missing; the agent's log names it")
-        if self._seen.secret_missing:
+        if self._objects.secret_missing:
             return not_ready(
                 SECRET_MISSING, "a Secret of the dataset, or its key, is missing; the agent's log names it"
             )
         return diagnose(
-            [pod for pod in self._seen.pods if self._is_own(pod)],
-            deployment=self._own(self._seen.deployments),
+            [pod for pod in self._objects.pods if self._is_own(pod)],
+            deployment=self._own(self._objects.deployments),
             unbound=self._unbound(),
             pending_seconds=clocks.pending_seconds,
             now=clocks.now,
             shares_exceptions=shares_exceptions(self._client, self._site),
         )
 
-    # ---- pieces
+    # ---- helpers
 
     @property
     def _lacks_outlet(self) -> bool:
         """Without its outlet a client can only be stopped, because the other NetworkPolicy would allow it more."""
-        return self._site.network.outlet is not None and self._seen.outlet is None
+        return self._site.network.outlet is not None and self._objects.outlet is None
 
     def _unbound(self) -> list[str]:
         dataset = self._client.dataset
-        data_claim = self._seen.dataset_volume
-        unbound = [] if _bound(self._own(self._seen.volumes)) else ["the state volume"]
+        data_claim = self._objects.dataset_volume
+        unbound = [] if _bound(self._own(self._objects.volumes)) else ["the state volume"]
         if self._site.datasets[dataset].volume_claim is not None and self._snapshot is None:
             if data_claim is None:
                 unbound.append(f"the volume of {dataset}, which does not exist")
             elif not _bound(data_claim):
                 unbound.append(f"the volume of {dataset}")
-        if any(one.volume_claim for one in self._site.datasets[dataset].volumes):
+        if any(volume.volume_claim for volume in self._site.datasets[dataset].volumes):
             unbound.append(f"possibly a further volume of {dataset}")  # named only if the scheduler waits for a volume
         return unbound
 
     def _ensure_volume(self, draft: Draft) -> None:
         """An existing volume is not written again, because only the size in its spec may change, and only grow."""
-        claim = self._own(self._seen.volumes)
+        claim = self._own(self._objects.volumes)
         if claim is None:
             draft.actions.append(ApplyObject(manifests.state_volume(self._client, self._site, self._namespace)))
         elif manifests.RETAINED in claim["metadata"].get("labels", {}):
@@ -311,8 +313,8 @@ class PodClient:
             draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {manifests.RETAINED: "true"}))
 
     def _own(self, objects: Iterable[Object]) -> Object | None:
-        mine = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
-        return next(mine, None)
+        matches = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
+        return next(matches, None)
 
     def _is_own(self, obj: Object) -> bool:
         return job_uid(obj) == self._client.job.uid

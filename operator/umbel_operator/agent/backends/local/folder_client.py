@@ -46,7 +46,7 @@ class FolderClient(ABC):
         home: Path | None,
         now: float,
     ) -> None:
-        self._asked = client
+        self._client_if_present = client
         self._site = site
         self._folders = folders
         self._home = home
@@ -61,8 +61,8 @@ class FolderClient(ABC):
     @property
     def _client(self) -> FederatedClient:
         """Only `stop` and `retain_or_remove_state` may be called if the FederatedClient is gone."""
-        assert self._asked is not None
-        return self._asked
+        assert self._client_if_present is not None
+        return self._client_if_present
 
     @property
     def _own(self) -> ClientFolder | None:

@@ -71,9 +71,9 @@ class SlurmBackend:
         folders = await asyncio.to_thread(self._folders_of, name)
         jobs = await self._jobs(folders)
         home = self._directory.folder(Owner.of(client)) if client is not None else None
-        seen = SlurmClient(client, site, folders, jobs, home, self._agent_environment, time.time(), self.outlet)
-        seen.earlier_state = self._directory.state_of(client.continues if client is not None else None)
-        return seen
+        managed = SlurmClient(client, site, folders, jobs, home, self._agent_environment, time.time(), self.outlet)
+        managed.earlier_state = self._directory.state_of(client.continues if client is not None else None)
+        return managed
 
     async def execute(self, plan: ClientPlan) -> None:
         for action in plan.actions:
@@ -111,8 +111,8 @@ class SlurmBackend:
     async def _jobs(self, folders: tuple[ClientFolder, ...]) -> SlurmJobs:
         async with self._lock:
             starts = [content.start for content in folders if content.start is not None]
-            unsure = any(not start.job and not start.refused for start in starts)
-            queue = await self._listed(fresh=unsure)
+            has_unknown_job_id = any(not start.job and not start.refused for start in starts)
+            queue = await self._read_queue(fresh=has_unknown_job_id)
             listed = {job.id for job in queue}
             gone = {start.job for start in starts if start.job} - listed
             history = await self._history(gone)
@@ -127,14 +127,14 @@ class SlurmBackend:
             logs.warning("the accounting does not say how a job ended", error=str(error))
             return {}
 
-    async def _listed(self, *, fresh: bool = False) -> Sequence[BatchJob]:
+    async def _read_queue(self, *, fresh: bool = False) -> Sequence[BatchJob]:
         """Logs a fault once, not at every look."""
         try:
             jobs = await self._queue.jobs(fresh=fresh)
         except (Unavailable, Rejected) as error:
-            known = self._fault
+            last_fault = self._fault
             self._fault = str(error)
-            raise _unreachable(error, log=known != self._fault) from None
+            raise _unreachable(error, log=last_fault != self._fault) from None
         self._fault = ""
         return jobs
 
@@ -178,18 +178,18 @@ class SlurmBackend:
         if not any(content.start for content in folders):
             return {content.owner.client: content.report for content in folders}
         async with self._lock:
-            queue = await self._listed()
+            queue = await self._read_queue()
         mark = SlurmJobs(mark=self._mark)
         fingerprints: dict[str, object] = {}
         for content in folders:
             comment = mark.comment(content.folder)
-            seen = [(job.id, job.state, job.reason, job.restarts) for job in queue if job.comment == comment]
+            job_states = [(job.id, job.state, job.reason, job.restarts) for job in queue if job.comment == comment]
             fingerprints[content.owner.client] = (
                 fingerprints.get(content.owner.client),
                 content.fault is None,
                 content.report,
                 content.state_id,
-                seen,
+                job_states,
             )
         return fingerprints
 
@@ -216,5 +216,5 @@ class SlurmBackend:
 def _unreachable(error: Unavailable | Rejected, *, log: bool = True) -> BackendError:
     if log:
         logs.warning("a call to the scheduler has failed", error=str(error))
-    words = "the site's scheduler does not answer its agent; what is queued or runs goes on"
-    return BackendError(UNREACHABLE, words, temporary=True, patience=OUTAGE_SECONDS)
+    message = "the site's scheduler does not answer its agent; what is queued or runs goes on"
+    return BackendError(UNREACHABLE, message, temporary=True, patience=OUTAGE_SECONDS)

@@ -51,12 +51,12 @@ class SlurmJob:
         client, so that the client gets the signals for the time limit, a preemption and scancel. srun has to be told a
         task's processors again, because since 22.05 it gives each task only one."""
         exports = [f"export {name}={shlex.quote(value)}" for name, value in self._environment().items()]
-        wanted = shlex.quote(str(self.folder / TOKEN))
+        token_file = shlex.quote(str(self.folder / TOKEN))
         lines = [
             "#!/bin/bash" if self._prepared else "#!/bin/sh",
             *([". /etc/profile"] if self._prepared else []),  # defines `module`, and may set PATH
             *exports,
-            f'[ "$(cat {wanted})" = {shlex.quote(token)} ] || exit {exit_codes.STOPPED}',
+            f'[ "$(cat {token_file})" = {shlex.quote(token)} ] || exit {exit_codes.STOPPED}',
             *self._preparation(),
             f"exec {shlex.join([*self._srun(), *self._command(token)])}",
         ]
@@ -65,13 +65,13 @@ class SlurmJob:
     def options(self, name: str, comment: str, left: float | None = None) -> JobOptions:
         """``left``: seconds that the client may still run by the silo's policy. Slurm's shortest time limit is a
         minute."""
-        wanted = self._allocation
+        share = self._allocation
         slurm = self.slurm
         time = slurm.time_limit_seconds if left is None else min(slurm.time_limit_seconds, math.ceil(max(left, MINUTE)))
         # If the time before the limit were longer than the job itself, Slurm would stop the client as soon as it
         # starts.
         term = slurm.term_seconds if time == slurm.time_limit_seconds else min(slurm.term_seconds, time // 2)
-        named = {"partition": slurm.partition, "account": slurm.account, "qos": slurm.qos}
+        named_options = {"partition": slurm.partition, "account": slurm.account, "qos": slurm.qos}
         return JobOptions(
             name=name,
             folder=self.folder / STATE,
@@ -79,13 +79,13 @@ class SlurmJob:
             time_seconds=time,
             comment=comment,
             term_seconds=term,
-            tasks=wanted.tasks,
-            nodes=wanted.nodes,
-            cpus_per_task=wanted.cpus_per_task,
-            memory_mib=max(1, math.ceil(wanted.memory / MIB)) if wanted.memory is not None else None,  # 0 means all
-            gpus_per_task=wanted.gpus_per_task,
+            tasks=share.tasks,
+            nodes=share.nodes,
+            cpus_per_task=share.cpus_per_task,
+            memory_mib=max(1, math.ceil(share.memory / MIB)) if share.memory is not None else None,  # 0 means all
+            gpus_per_task=share.gpus_per_task,
             gpu_type=slurm.gpu_type,
-            site={**slurm.options, **{key: value for key, value in named.items() if value is not None}},
+            site={**slurm.options, **{key: value for key, value in named_options.items() if value is not None}},
         )
 
     def digest(self) -> str:
@@ -126,8 +126,8 @@ class SlurmJob:
             yield f"mkdir -p {shlex.quote(str(self.folder / TMP))}"
 
     def _srun(self) -> list[str]:
-        wanted = self._allocation
-        return ["srun", "--export=ALL", f"--ntasks={wanted.tasks}", f"--cpus-per-task={wanted.cpus_per_task}"]
+        share = self._allocation
+        return ["srun", "--export=ALL", f"--ntasks={share.tasks}", f"--cpus-per-task={share.cpus_per_task}"]
 
     def _environment(self) -> dict[str, str]:
         site_variables = {**self.slurm.environment, **self.site.datasets[self.client.dataset].env}

@@ -46,18 +46,18 @@ class SlurmJobs:
     def find(self, start: ClientStart, silo: str) -> BatchJob | None:
         """Finds a start's job by its name, because its id may not be known. A job that has left the queue has ended,
         even if the accounting shows it as running, because a controller that crashed did not report the end."""
-        wanted = job_name(silo, start.token)
-        known = (*self.queue, *(job for job in self.history.values() if job_status(job).phase is JobPhase.ENDED))
-        named = [job for job in known if job.name == wanted]
+        name = job_name(silo, start.token)
+        jobs = (*self.queue, *(job for job in self.history.values() if job_status(job).phase is JobPhase.ENDED))
+        matches = [job for job in jobs if job.name == name]
         # In a federation of clusters, several may list the job. Those that do not run it say REVOKED.
-        return min(named, key=lambda job: job.state == REVOKED, default=None)
+        return min(matches, key=lambda job: job.state == REVOKED, default=None)
 
     def others(self, folder: Path, silo: str, tokens: Iterable[str]) -> list[BatchJob]:
         """Returns the client's jobs that belong to none of these starts."""
         names = {job_name(silo, token) for token in tokens}
         comment = self.comment(folder)
-        mine = (job for job in self.queue if job.comment == comment and job.name not in names)
-        return [job for job in mine if job_status(job).phase is not JobPhase.ENDED]
+        strays = (job for job in self.queue if job.comment == comment and job.name not in names)
+        return [job for job in strays if job_status(job).phase is not JobPhase.ENDED]
 
     def comment(self, folder: Path) -> str:
         return f"{self.mark} {folder.name}"
