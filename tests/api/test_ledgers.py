@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from umbel_cluster.api import Api
 
-from umbel_operator.agent.audit import chain, writer
+from umbel_operator.agent.audit import audit_record, chain
 from umbel_operator.agent.audit.store import RecordSecrets
 from umbel_operator.agent.privacy.ledger import Grants
 from umbel_operator.agent.privacy.store import PrivacySecret, signing_key, update_grants
@@ -33,11 +33,11 @@ async def test_writers_at_once_agree_on_one_key_and_lose_nothing(api: Api) -> No
 
 
 async def test_writers_at_once_make_one_intact_audit_record(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writer, "PART_CHARACTERS", 500)
+    monkeypatch.setattr(audit_record, "PART_CHARACTERS", 500)
     kube, clients = Kube.from_kubeconfig(api.kubeconfig), [f"client-{number}" for number in range(6)]
     store = RecordSecrets(kube, "default", "busy")
     try:
-        await asyncio.gather(*(writer.append(store, [{"audit": "refused", "name": name}]) for name in clients))
+        await asyncio.gather(*(audit_record.append(store, [{"audit": "refused", "name": name}]) for name in clients))
         parts = await store.parts()
         found = chain.read(parts)
         assert (found.faults, sorted(entry["name"] for entry in found.entries)) == ([], clients)

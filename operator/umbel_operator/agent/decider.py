@@ -17,7 +17,7 @@ from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.raised_deadline import Ruling, note_suspension, rule_on
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import entries
-from umbel_operator.agent.audit.writer import AuditRecord, unusable
+from umbel_operator.agent.audit.audit_record import AuditRecord, unusable
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, Decision

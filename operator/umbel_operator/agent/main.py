@@ -17,7 +17,7 @@ from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.selection import OpenBackend
 from umbel_operator.agent.join.hub_access import HubAccess, HubOptions
-from umbel_operator.agent.join.tokens import JoinedToken
+from umbel_operator.agent.join.joined_token import JoinedToken
 from umbel_operator.agent.lateness import FolderReader, LatenessWatch, PodLogReader
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.outlet import own_calls

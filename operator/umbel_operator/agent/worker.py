@@ -18,7 +18,7 @@ from umbel_operator import client_schema, kube, logs
 from umbel_operator.agent import federatedclient, identity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import entries
-from umbel_operator.agent.audit.writer import AuditRecord
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.backends.base import Backend, BackendError
 from umbel_operator.agent.decider import Decider
 from umbel_operator.agent.federatedclient import FederatedClient

@@ -14,8 +14,8 @@ from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.approvals.series import JobSeries, job_key
 from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.audit_record import AuditRecord, unusable
 from umbel_operator.agent.audit.chain import Entry
-from umbel_operator.agent.audit.writer import AuditRecord, unusable
 from umbel_operator.agent.settings.site import SiteFile
 
 

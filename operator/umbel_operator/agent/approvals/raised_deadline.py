@@ -16,8 +16,8 @@ from umbel_operator.agent.approvals.counting import answers_for
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.chain import Entry
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, TOO_LONG, Decision, decide
 from umbel_operator.agent.settings.site import SiteFile

@@ -12,8 +12,8 @@ from umbel.common import files
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.approvals.store import ApprovalStore, ConfigMapStore, FolderStore
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
@@ -22,7 +22,7 @@ from umbel_operator.agent.backends.local.directory import DirectoryError, StateD
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.backends.slurm.backend import SlurmBackend
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
-from umbel_operator.agent.outlet import listener
+from umbel_operator.agent.outlet import outlet_process
 from umbel_operator.agent.outlet.settings import OutletSettings
 from umbel_operator.agent.privacy.store import PrivacyFolder, PrivacySecret, PrivacyStore
 from umbel_operator.agent.settings.site import BackendName, ProcessSettings, SiteFile
@@ -68,9 +68,9 @@ class OpenBackend:
 
                 try:
                     if wanted is None:
-                        listener.dismiss(directory)
+                        outlet_process.dismiss(directory)
                     else:
-                        opening = listener.open_outlet(wanted, directory, moved, entrance=entrance)
+                        opening = outlet_process.open_outlet(wanted, directory, moved, entrance=entrance)
                         await stack.enter_async_context(opening)
                 except OSError as error:
                     words = f"cannot listen at {wanted and wanted.listen} ({error.strerror or error})"

@@ -25,8 +25,8 @@ from umbel_operator.agent.backends.selection import OpenBackend, default_directo
 from umbel_operator.agent.credentials import HubCredentials, RenewedToken, TokenSource
 from umbel_operator.agent.join import client, decisions, rejoining
 from umbel_operator.agent.join.decisions import AlreadyRemoved, HubMembership, JoinError
+from umbel_operator.agent.join.joined_token import JoinedToken
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
-from umbel_operator.agent.join.tokens import JoinedToken
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.joining import Bundle, BundleError, is_entrance, read_bundle
 from umbel_operator.tunnel import password_guard

@@ -1,4 +1,4 @@
-"""The outlet's process on a machine or a login node. `listener` starts it.
+"""The outlet's process on a machine or a login node. `outlet_process` starts it.
 
 It reads the clients' servers and the silo's key from the state directory, so it needs no agent. It ends when the agent
 wants another outlet, or when its agent has ended and no client needs it.

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 
 from umbel_operator import kube
-from umbel_operator.agent.audit.writer import AuditRecord
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.privacy.ledger import Grants, ledger_name
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, update_grants

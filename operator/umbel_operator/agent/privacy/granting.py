@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 from umbel.privacy.endorsement import endorse
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel_operator import kube, logs
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.entries import of_ledgers
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 from umbel_operator.agent.managed_client import ManagedClient

@@ -14,7 +14,7 @@ from umbel.errors import CliError
 from umbel.tables.columns import columns_of
 from umbel.tables.settings import TableSettings
 from umbel_operator import kube
-from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.audit import audit_record, entries
 from umbel_operator.agent.audit.store import RecordStore
 from umbel_operator.agent.backends.kubernetes.backend import find_agent_image
 from umbel_operator.agent.backends.kubernetes.client_snapshot import SNAPSHOT_OF
@@ -55,7 +55,7 @@ async def on_snapshot(trial: Trial, place: Path | Namespace, record: RecordStore
     async with query as outcome:
         if not isinstance(outcome, TakenSnapshot):
             raise CliError(f"datasets.{client.dataset}.database: {outcome.message}")
-        await writer.append(record, [entries.snapshot_taken(client, outcome)])
+        await audit_record.append(record, [entries.snapshot_taken(client, outcome)])
         trial.tell(f"the snapshot has {outcome.rows:,} rows, and the digest {outcome.digest}")
         if isinstance(place, Path):
             location = {"path": str(place / on_disk.FOLDER / outcome.file)}

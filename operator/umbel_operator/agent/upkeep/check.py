@@ -25,7 +25,7 @@ from umbel_operator.agent.credentials import HubCredentials
 from umbel_operator.agent.join.client import skew_fault
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.store import FileStore, MembershipStore, SecretStore
-from umbel_operator.agent.outlet import listener, own_calls
+from umbel_operator.agent.outlet import outlet_process, own_calls
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots.on_demand import check_sources
 from umbel_operator.agent.upkeep.containers import check_containers
@@ -185,8 +185,10 @@ async def resources(agent: CheckedAgent) -> list[CheckResult]:
     """Checks what the backend needs to start clients. Slurm's compute nodes may see other files than this machine."""
     site = agent.site
     results = []
-    if agent.cluster is None and listener.is_missing(agent.folder):
-        results.append(("the outlet", f"does not run; see the agent's log, and {agent.folder / listener.LOG_FILE}"))
+    if agent.cluster is None and outlet_process.is_missing(agent.folder):
+        results.append(
+            ("the outlet", f"does not run; see the agent's log, and {agent.folder / outlet_process.LOG_FILE}")
+        )
     if site.container is not None:
         results += await asyncio.to_thread(check_containers, site)
     elif site.process is not None:

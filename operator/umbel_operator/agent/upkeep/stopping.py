@@ -16,8 +16,8 @@ from pathlib import Path
 from umbel_operator import kube
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.store import RecordSecrets
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend, BackendError
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.kubernetes.diagnosis import rounds_until_stopped

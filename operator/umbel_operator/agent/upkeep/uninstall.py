@@ -13,8 +13,8 @@ from umbel_operator import kube
 from umbel_operator.agent import reconcile
 from umbel_operator.agent.approvals.store import ConfigMapStore
 from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.local.directory import StateDirectory
@@ -23,7 +23,7 @@ from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.hub_access import noted_hub_file
 from umbel_operator.agent.join.store import FileStore, SecretStore
-from umbel_operator.agent.outlet import listener
+from umbel_operator.agent.outlet import outlet_process
 from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots.on_demand import remove_abandoned_snapshots
@@ -119,7 +119,7 @@ async def remove_local_clients(
             raise TimeoutError(f"gave up waiting for {', '.join(sorted(remaining))}; run this command again")
         await _remove_once(backend, remaining, site, record)
         await asyncio.sleep(LOOK_SECONDS)
-    listener.dismiss(directory)
+    outlet_process.dismiss(directory)
     remove_abandoned(directory.path)
     await _record_gone(initial, record, say)
     say(f"{len(initial)} clients removed")

@@ -13,7 +13,7 @@ import click
 from umbel.errors import CliError
 from umbel.manifest.fields.app import STOCK_APP
 from umbel_operator import kube
-from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit import audit_record, chain, entries
 from umbel_operator.agent.audit.chain import Chain, Entry
 from umbel_operator.agent.audit.store import RecordFolder, RecordSecrets, RecordStore
 from umbel_operator.agent.privacy import terms as job_terms
@@ -45,7 +45,7 @@ def audit_command(job: str, export: bool, expect: str, resume: bool, **where: An
     async def work(silo: str, place: Path | SiloNamespace) -> tuple[RecordStore, dict[int, str]]:
         store = record_store(silo, place)
         if resume:
-            await writer.resume(store, user_name())
+            await audit_record.resume(store, user_name())
         return store, await store.parts()
 
     store, parts = state.run(work)
@@ -68,7 +68,7 @@ async def refuse_if_damaged(silo: str, place: Path | SiloNamespace) -> None:
     """Raises DamagedRecord. Whoever approves jobs may lack permission to read the record; the agent checks it too."""
     store = record_store(silo, place)
     try:
-        writer.require_intact(chain.read(await store.parts()), store)
+        audit_record.require_intact(chain.read(await store.parts()), store)
     except kube.ApiError as error:
         if error.status != 403:
             raise
@@ -83,7 +83,7 @@ def user_name() -> str:
 
 def _check(found: Chain, store: RecordStore, expect: str) -> None:
     try:
-        writer.require_intact(found, store)
+        audit_record.require_intact(found, store)
     except DamagedRecord as error:
         raise CliError(str(error)) from None
     if expect and all(entry["hash"] != expect for entry in found.entries):

@@ -230,8 +230,8 @@ def _describe(site: SiteFile, site_file: Path | None, backend: BackendName) -> N
         click.echo(f"  {choice}")
 
 
-def _show(looks: list[check.CheckResult]) -> int:
+def _show(results: list[check.CheckResult]) -> int:
     """Prints the results, and returns the exit code."""
-    for what, fault in looks:
+    for what, fault in results:
         click.echo(f"{what}: {fault or 'good'}")
-    return 1 if check.failed(looks) else 0
+    return 1 if check.failed(results) else 0

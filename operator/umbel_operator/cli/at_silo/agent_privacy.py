@@ -12,7 +12,7 @@ import click
 
 from umbel.errors import CliError
 from umbel.privacy.endorsement import fingerprint
-from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit import audit_record, chain, entries
 from umbel_operator.agent.privacy import store
 from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.settings.privacy import DatasetBudget
@@ -116,7 +116,7 @@ async def _open(silo: str, place: Path | SiloNamespace, dataset: str, budget: Da
 
     grants = await store.update_grants(_store(silo, place), change)
     if not found.faults:  # otherwise the agent records the ledger once the record is repaired
-        await writer.append(record, entries.of_ledgers(grants))
+        await audit_record.append(record, entries.of_ledgers(grants))
 
 
 async def _rebuild(silo: str, place: Path | SiloNamespace) -> None:

@@ -26,7 +26,7 @@ from umbel_operator.agent.approvals.series import (
     variable_name,
 )
 from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
-from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit import audit_record, chain, entries
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.at_silo.confirm_stop import confirm_stop
@@ -137,7 +137,7 @@ def _stop_unapproved(members: Sequence[ApprovalRequest], state: AgentState) -> i
 def _record_revocation(series: JobSeries, state: AgentState) -> None:
     """Comes after the revocation, because stopping clients never waits for the record."""
     try:
-        state.run(lambda *place: writer.append(record_store(*place), [entries.revoked(series, user_name())]))
+        state.run(lambda *place: audit_record.append(record_store(*place), [entries.revoked(series, user_name())]))
     except CliError as error:
         click.echo(f"umbel: the revocation holds, but is not in the audit record: {error}", err=True)
 

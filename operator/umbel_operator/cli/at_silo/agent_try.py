@@ -24,7 +24,7 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob, load
 from umbel_operator.agent.allocation import NODES, TASKS, allocation, pod_resources
 from umbel_operator.agent.approvals.request import client_of
-from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.audit import audit_record, entries
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.backends.container import engine, spec
 from umbel_operator.agent.backends.local.directory import STATE, StateDirectory
@@ -241,11 +241,11 @@ async def _run(trial: Trial, place: Path | SiloNamespace, output: TrialOutput, *
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     entry = entries.tried(trial.client, site, user_name(), whole=trial.request.train, shared=share)
     if isinstance(place, SiloNamespace):
-        await writer.append(record_store(site.silo, place), [entry])
+        await audit_record.append(record_store(site.silo, place), [entry])
         async with on_snapshot(trial, place, record_store(site.silo, place)) as with_data:
             return await _run_with_claim(with_data, place, output)
     async with trial_folder(trial, StateDirectory(place)) as folder:
-        await writer.append(record_store(site.silo, place), [entry])
+        await audit_record.append(record_store(site.silo, place), [entry])
         async with on_snapshot(trial, folder, record_store(site.silo, place)) as with_data:
             return await _run_in_folder(with_data, folder, ModelFolders(place, trial.client.job.name), output)
 

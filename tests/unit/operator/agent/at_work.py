@@ -16,8 +16,8 @@ from unit.operator.agent.test_credentials import token
 from umbel_operator import kube
 from umbel_operator.agent.agent import Agent, AgentIdentity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.log import Audit
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.credentials import HubCredentials, RenewedToken, TokenSource
 from umbel_operator.agent.federatedclient import FederatedClient

@@ -29,9 +29,9 @@ from umbel_operator.agent import worker
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
-from umbel_operator.agent.audit import chain, entries, writer
+from umbel_operator.agent.audit import audit_record, chain, entries
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.store import RecordFolder
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.local.directory import StateDirectory
@@ -45,8 +45,8 @@ from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SETTLE_SECONDS", 0.0)
     monkeypatch.setattr(worker, "LONGEST_PAUSE", 0.01)
-    monkeypatch.setattr(writer, "BackendError", _Impatient)
-    monkeypatch.setattr(writer, "PART_CHARACTERS", 400)
+    monkeypatch.setattr(audit_record, "BackendError", _Impatient)
+    monkeypatch.setattr(audit_record, "PART_CHARACTERS", 400)
 
 
 class _Impatient(BackendError):
@@ -134,7 +134,7 @@ def test_the_rounds_of_a_process_that_has_vanished_are_read_from_its_state(tmp_p
     for round_ in (1, 3):
         sent.add(round_)
     managed = asyncio.run(ProcessBackend(StateDirectory(silo.state)).observe("job", None, silo.site))
-    asyncio.run(writer.append(RecordFolder(silo.state), entries.stopped("job", managed.rounds_until_stopped)))
+    asyncio.run(audit_record.append(RecordFolder(silo.state), entries.stopped("job", managed.rounds_until_stopped)))
     assert "updates sent so far in rounds: 1,3" in silo.command("audit")
 
 
@@ -196,7 +196,9 @@ def silo(tmp_path: Path) -> Silo:
 def test_the_list_says_who_approved_what_and_what_was_spent(silo: Silo) -> None:
     request = request_of(client(terms=noisy(2).text))
     answer = ApprovalAnswer(request.fingerprint, "Approved", "ada\x1b[2J", "2027-01-15T08:00:00Z")
-    asyncio.run(writer.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), answer)]))
+    asyncio.run(
+        audit_record.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), answer)])
+    )
     listed = silo.command("audit")
     assert "approved by ada?[2J at 2027-01-15T08:00:00Z; submitter unknown; dataset named; epsilon 2 at" in listed
     assert f"ledger named/Example: epsilon {silo.spent()} of 8" in listed

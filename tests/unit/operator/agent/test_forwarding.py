@@ -17,7 +17,7 @@ from unit.operator.agent.test_client_hello import HELLO, NAME
 from umbel.wire import pki
 from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.federatedclient import ServerAddress
-from umbel_operator.agent.outlet import forwarding, listener
+from umbel_operator.agent.outlet import forwarding, outlet_process
 from umbel_operator.agent.outlet.routes import RouteAddress, Routes, address, routes, through_outlet
 from umbel_operator.agent.outlet.settings import OutletSettings as Wanted
 from umbel_operator.agent.settings.site import SiteError
@@ -261,7 +261,9 @@ async def _mebibytes_taken(writer: asyncio.StreamWriter, most: int) -> int:
 @contextlib.asynccontextmanager
 async def opened(directory: StateDirectory, **wanted: str) -> AsyncIterator[str]:
     told: list[str] = []
-    async with listener.open_outlet(Wanted.model_validate({"listen": f"{LOCAL}:0", **wanted}), directory, told.append):
+    async with outlet_process.open_outlet(
+        Wanted.model_validate({"listen": f"{LOCAL}:0", **wanted}), directory, told.append
+    ):
         yield told[0]
 
 
@@ -287,9 +289,9 @@ async def test_the_next_agent_keeps_the_outlet_unless_its_settings_differ(
 ) -> None:
     directory, wanted = StateDirectory(tmp_path / "state"), Wanted.model_validate({"listen": f"{LOCAL}:0"})
     directory.hold()
-    first, same = (listener.OutletProcess(wanted, directory, entrance=False) for _ in range(2))
+    first, same = (outlet_process.OutletProcess(wanted, directory, entrance=False) for _ in range(2))
     monkeypatch.setenv("NO_PROXY", "another.example.org")
-    other = listener.OutletProcess(wanted, directory, entrance=False)
+    other = outlet_process.OutletProcess(wanted, directory, entrance=False)
     with contextlib.ExitStack() as stack:
         for leave in (directory.close, first.stop_if_unused, same.stop_if_unused, other.stop_if_unused):
             stack.callback(leave)
@@ -300,10 +302,10 @@ async def test_the_next_agent_keeps_the_outlet_unless_its_settings_differ(
         assert first._child.wait(PATIENCE) == 0
         killed = other._child
         assert killed is not None
-        assert not listener.is_missing(directory.path)
+        assert not outlet_process.is_missing(directory.path)
         killed.kill()
         killed.wait()
-        assert listener.is_missing(directory.path)
+        assert outlet_process.is_missing(directory.path)
         assert await other.ensure_running() == reached
         assert other._child is not killed
 

@@ -27,8 +27,8 @@ from umbel.wire.pki import Authority, silo_id
 from umbel_operator.agent import client_variables, federatedclient, identity
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import client_of, request_of
+from umbel_operator.agent.audit.audit_record import AuditRecord
 from umbel_operator.agent.audit.store import RecordFolder
-from umbel_operator.agent.audit.writer import AuditRecord
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.local import actions
 from umbel_operator.agent.backends.local.directory import StateDirectory

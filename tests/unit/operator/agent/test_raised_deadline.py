@@ -13,7 +13,7 @@ from unit.operator.agent.at_work import until
 
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals import store
-from umbel_operator.agent.audit import writer
+from umbel_operator.agent.audit import audit_record
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.conditions import timestamp
 
@@ -85,7 +85,7 @@ async def test_suspensions_do_not_count(tmp_path: Path, monkeypatch: pytest.Monk
         (folder,) = (silo.state / "clients").iterdir()
         (folder / directory.BEGUN).write_text(repr(time.time() - 8 * DAY))
         for days_ago, desired in ((4, "Suspended"), (1, "Running")):
-            monkeypatch.setattr(writer, "_now", partial(timestamp, time.time() - days_ago * DAY))
+            monkeypatch.setattr(audit_record, "_now", partial(timestamp, time.time() - days_ago * DAY))
             await change(silo, desiredState=desired)
     async with silo.running():
         assert await change(silo, activeDeadlineSeconds=12 * DAY) == EARLIER

@@ -21,7 +21,7 @@ from umbel_operator.agent import worker
 from umbel_operator.agent.approvals import counting, store
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
 from umbel_operator.agent.approvals.series import JobSeries, read_series, series_text
-from umbel_operator.agent.audit import writer
+from umbel_operator.agent.audit import audit_record
 from umbel_operator.cli.at_silo.agent_audit import user_name
 
 ALLOWED, PENDING = "PolicyAllows", "ApprovalPending"
@@ -33,7 +33,7 @@ VARY = ("seed", "spec.app.config.lr", "config.optimizer.beta", "silos.b.lr")
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SETTLE_SECONDS", 0.0)
     monkeypatch.setattr(store, "LOOK_SECONDS", 0.01)
-    monkeypatch.setattr(writer, "BackendError", _Impatient)
+    monkeypatch.setattr(audit_record, "BackendError", _Impatient)
 
 
 def request(terms: JobTerms | None = TERMS, **spec: Any) -> ApprovalRequest:

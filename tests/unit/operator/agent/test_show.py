@@ -20,7 +20,7 @@ from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approval_page.parts import JobSummary
 from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of, requests_text
-from umbel_operator.agent.audit import entries, writer
+from umbel_operator.agent.audit import audit_record, entries
 from umbel_operator.agent.audit.store import RecordFolder
 from umbel_operator.agent.policy import Decision
 from umbel_operator.cli.at_silo.agent import agent
@@ -206,7 +206,9 @@ def test_a_job_that_nobody_was_asked_about_comes_from_the_audit_record(tmp_path:
     silo, request = Silo(tmp_path), request_of(client(terms=noisy(1).text, submitter="ada"))
     with pytest.raises(CliError, match="knows no such job"):
         silo.command("show", "digits")
-    asyncio.run(writer.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), None)]))
+    asyncio.run(
+        audit_record.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), None)])
+    )
     shown = silo.command("show", "digits")
     assert [it in shown for it in (request.fingerprint, "| ada", "last has it as allowed")] == [True] * 3
 
@@ -248,7 +250,7 @@ def test_the_administrator_finds_a_refused_job_and_its_rule(tmp_path: Path) -> N
     silo.file.write_text(silo.file.read_text().replace('"Auto"', '"Manual"'))
     (silo.state / "approvals").mkdir()
     refused = entries.decided(request, Decision("AnalysisNotAllowed", "set allowRoundedResults"), None)
-    asyncio.run(writer.append(RecordFolder(silo.state), [refused]))
+    asyncio.run(audit_record.append(RecordFolder(silo.state), [refused]))
     with pytest.raises(CliError, match="`umbel agent audit` the jobs that the policy refuses"):
         silo.command("approve", "digits")
     assert "AnalysisNotAllowed (set allowRoundedResults)" in silo.command("audit")

@@ -11,7 +11,7 @@ from unit.operator.agent.silo import UID, ended, pod, site_file
 from unit.operator.api_fake import Api
 
 from umbel_operator import kube
-from umbel_operator.agent.audit import chain, writer
+from umbel_operator.agent.audit import audit_record, chain
 from umbel_operator.agent.audit.store import RecordSecrets
 from umbel_operator.agent.federatedclient import CLIENT, HUB, SILO
 from umbel_operator.agent.upkeep import uninstall
@@ -103,7 +103,7 @@ async def test_only_retained_state_is_left(cluster: Cluster) -> None:
 
 async def test_the_audit_record_gets_the_end_of_each_client(cluster: Cluster) -> None:
     store = RecordSecrets(cluster, HERE, "hospital-a")  # type: ignore[arg-type]
-    await writer.append(store, [{"audit": "allowed", "name": "digits-1", "uid": UID}])
+    await audit_record.append(store, [{"audit": "allowed", "name": "digits-1", "uid": UID}])
     await cluster.remove()
     found = chain.read(await store.parts())
     assert not found.faults
