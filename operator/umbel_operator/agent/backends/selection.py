@@ -58,31 +58,33 @@ class OpenBackend:
             raise CliError(fault)
         backend = self.backend
         directory = self.directory
-        wanted = site.slurm.relay if site.slurm is not None else LOOPBACK if entrance else None
+        settings = LOOPBACK if entrance else None
+        if site.slurm is not None:
+            settings = site.slurm.relay
         async with AsyncExitStack() as stack:
             if isinstance(backend, ProcessBackend | SlurmBackend) and directory is not None:
                 backend.outlet = ""
 
-                def moved(address: str) -> None:
+                def set_address(address: str) -> None:
                     backend.outlet = address
 
                 try:
-                    if wanted is None:
+                    if settings is None:
                         outlet_process.dismiss(directory)
                     else:
-                        opening = outlet_process.open_outlet(wanted, directory, moved, entrance=entrance)
+                        opening = outlet_process.open_outlet(settings, directory, set_address, entrance=entrance)
                         await stack.enter_async_context(opening)
                 except OSError as error:
-                    words = f"cannot listen at {wanted and wanted.listen} ({error.strerror or error})"
+                    cause = f"cannot listen at {settings and settings.listen} ({error.strerror or error})"
                     remedy = "name an address of this machine, and a free port or 0"
-                    raise CliError(f"slurm.relay.listen: {words}; {remedy}" if site.slurm else words) from error
+                    raise CliError(f"slurm.relay.listen: {cause}; {remedy}" if site.slurm else cause) from error
             yield
 
-    def belongs_to(self, reach: Access) -> None:
+    def belongs_to(self, access: Access) -> None:
         """Tells the backend which hub it works for, unless the name of a Secret has told it. A hub is known by its
         cluster's CA, because its address may change."""
         if isinstance(self.backend, KubernetesBackend) and not self.backend.hub:
-            self.backend.hub = short_hash(reach.authorities or reach.server)
+            self.backend.hub = short_hash(access.authorities or access.server)
 
 
 @asynccontextmanager
@@ -103,11 +105,11 @@ async def open_backend(
     if name == "kubernetes":
         silo = kube.Kube.given_or_in_cluster(kubeconfig, context)
         try:
-            here = namespace or silo.access.namespace
-            approvals = ConfigMapStore(silo, here, site.silo, hub_secret)
-            backend = KubernetesBackend(silo, here, site.silo, hub_secret, AgentImage.of(os.environ))
-            record = AuditRecord(RecordSecrets(silo, here, site.silo))
-            yield OpenBackend(backend, approvals, PrivacySecret(silo, here, site.silo), silo, here, record)
+            namespace = namespace or silo.access.namespace
+            approvals = ConfigMapStore(silo, namespace, site.silo, hub_secret)
+            backend = KubernetesBackend(silo, namespace, site.silo, hub_secret, AgentImage.of(os.environ))
+            record = AuditRecord(RecordSecrets(silo, namespace, site.silo))
+            yield OpenBackend(backend, approvals, PrivacySecret(silo, namespace, site.silo), silo, namespace, record)
         finally:
             await silo.close()
         return

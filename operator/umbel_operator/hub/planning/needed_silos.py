@@ -16,15 +16,16 @@ DENIED = "Denied"  # an agent's reason. Unlike a refusal by the site file, it is
 
 
 def counting(job: FederatedJob, silos: Iterable[SiloStatus]) -> list[SiloStatus]:
-    """Leaves out the test silos of a job that trains."""
+    """Returns the silos that count towards the quorum. In a job that trains, test silos do not."""
     names = {silo.name for silo in job.spec.quorum_silos}
     return [silo for silo in silos if silo.participant.name in names]
 
 
 def needed(obj: Object, job: FederatedJob, observed: Observed) -> int:
-    """Returns how many of the `counting` silos. Without a server, only a committed round shows a preparation's end."""
+    """Returns how many of the `counting` silos the job needs now: all during its preparation, and then its quorum."""
     answer = observed.server.status
     begun = ((obj.get("status") or {}).get("round") or {}).get("number")
+    # Without an answer of the server, only a committed round shows that the preparation has ended.
     preparing = asks(job.spec) and (answer.get("preparing") if answer is not None else not begun)
     return len(job.spec.quorum_silos) if preparing else job.spec.rounds.quorum or 1
 

@@ -196,8 +196,8 @@ def clients_to_delete(view: JobView) -> Iterator[Delete]:
     present = {view.client(silo.participant.name) for silo in view.silos if silo.present}
     for entry in view.observed.clients.values():
         meta = entry["metadata"]
-        trouble = view.observed.write_failures.get(key(entry))
-        if meta["name"] in present or is_terminating(meta) or (trouble is not None and view.now < trouble.until):
+        failure = view.observed.write_failures.get(key(entry))
+        if meta["name"] in present or is_terminating(meta) or (failure is not None and view.now < failure.until):
             continue
         yield Delete("FederatedClient", meta["namespace"], meta["name"], meta["uid"])
 

@@ -105,4 +105,4 @@ def objects_first(plan: JobPlan) -> JobPlan:
     )
     if ends or not plan.changes:
         return plan
-    return replace(plan, actions=tuple(a for a in plan.actions if isinstance(a, Apply | Delete)))
+    return replace(plan, actions=tuple(action for action in plan.actions if isinstance(action, Apply | Delete)))

@@ -76,8 +76,8 @@ def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, 
     if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
         row = replace(row, rounds=silo_rows.NONE)  # true whatever the server's version
     is_well = row.state in (silo_rows.APPROVED, silo_rows.CONNECTED, silo_rows.ENDED)
-    explains = not is_well and silo.reason not in SELF_EVIDENT
-    return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if explains else {})
+    shows_reason = not is_well and silo.reason not in SELF_EVIDENT
+    return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if shows_reason else {})
 
 
 def _final(silo: SiloStatus, server_row: SiloRow, row: Object) -> dict[str, str]:
@@ -120,16 +120,16 @@ def _state(view: JobView, silo: SiloStatus, server_row: SiloRow) -> str:
 def conditions(table: Iterable[Object], before: Object) -> Iterator[Condition]:
     """Yields SilosFailing once a silo has failed, and SilosMissing if the job has ended without one, or a mistake
     keeps one out."""
-    read = [SiloRow.read(row) for row in table]
-    failing = [row for row in read if row.failure]
+    parsed = [SiloRow.read(row) for row in table]
+    failing = [row for row in parsed if row.failure]
     if failing:
         worst = next(reason for reason in failure.REASONS if any(row.failure == reason for row in failing))
         yield Condition(reasons.SILOS_FAILING, "True", FAILURE_REASONS[worst], "\n".join(silo_rows.warnings(failing)))
     elif find(before.get("conditions"), reasons.SILOS_FAILING):
         yield Condition(reasons.SILOS_FAILING, "False", RECOVERED)
     # If no silo was in a round, then none was left out: the job has failed, or had nothing to train.
-    missing = [row for row in read if row.rounds == silo_rows.NONE]
-    if 0 < len(missing) < len(read):
+    missing = [row for row in parsed if row.rounds == silo_rows.NONE]
+    if 0 < len(missing) < len(parsed):
         yield Condition(reasons.SILOS_MISSING, "True", "EndedWithoutSilos", "\n".join(silo_rows.warnings(missing)))
-    elif silo_rows.mistakes(read):
-        yield Condition(reasons.SILOS_MISSING, "True", "CannotTakePart", "\n".join(silo_rows.mistakes(read)))
+    elif silo_rows.mistakes(parsed):
+        yield Condition(reasons.SILOS_MISSING, "True", "CannotTakePart", "\n".join(silo_rows.mistakes(parsed)))

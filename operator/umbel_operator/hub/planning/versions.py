@@ -12,14 +12,14 @@ UNKNOWN_STEP = re.compile(r"(spec\.strategy\.parameters\.(?:cap|clientLearningRa
 def operator_too_old(faults: str) -> str:
     """Returns a message if the operator's faults of a manifest name unknown fields, else "". The API server removes
     fields that its definitions do not have, so these cannot be typos."""
-    fields = _unknown(faults)
+    fields = _unknown_fields(faults)
     remedy = "run the operator's image of the chart's version"
     return fields and f"the operator is older than the CustomResourceDefinitions and does not know {fields}; {remedy}"
 
 
 def image_too_old(faults: str) -> str:
-    """The same for the faults of a server, whose manifest the operator has checked."""
-    fields = _unknown(faults)
+    """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
+    fields = _unknown_fields(faults)
     remedy = "build the image on the hub's version of Umbel, and apply the job again"
     step = UNKNOWN_STEP.search(faults)
     if step:
@@ -27,5 +27,5 @@ def image_too_old(faults: str) -> str:
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"
 
 
-def _unknown(faults: str) -> str:
+def _unknown_fields(faults: str) -> str:
     return ", ".join(UNKNOWN_FIELD.findall(faults))
