@@ -27,7 +27,7 @@ import umbel
 from umbel.aggregation.member_dp import deviation
 from umbel.job import parse, resolve
 from umbel.privacy.noise import Noise
-from umbel.privacy.participations import ParticipationCount, TaskId
+from umbel.privacy.participation_count import ParticipationCount, TaskId
 from umbel.privacy.terms import noise_of
 from umbel.simulation.simulator import Simulator
 

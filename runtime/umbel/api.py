@@ -31,7 +31,7 @@ from umbel.runner.model_records import read_model_record
 from umbel.runner.planning import option_checks
 from umbel.runner.progress import PlainPresenter, ProgramPresenter, QuietPresenter
 from umbel.runner.simulated.compare_jobs import JobSource, PreparedJob, read_baselines, read_jobs, read_target
-from umbel.runner.simulated.comparing import PAGE, ComparisonRunner
+from umbel.runner.simulated.comparison_runner import PAGE, ComparisonRunner
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
 from umbel.runner.simulated.simulation import SimulationResult
 from umbel.runner.simulated.simulation import simulate as run_simulation

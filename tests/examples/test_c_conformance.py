@@ -13,7 +13,7 @@ from process.harness import wait_for
 
 from umbel.cli.conformance import conformance_command
 from umbel.conformance import runner, suite
-from umbel.conformance.stage import Scenario
+from umbel.conformance.scenario import Scenario
 from umbel.wire import umbel_pb2 as pb
 
 from .mixed import EXAMPLE, SANITIZERS, build

@@ -38,7 +38,7 @@ from umbel.report import page, records
 from umbel.server.job_server import JobServer
 from umbel.server.options import Options
 from umbel.server.starting_state import StartingState
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.server.telemetry.logs import Log
 from umbel.tensors.layout import Layout
 from umbel.wire import pki

@@ -191,7 +191,7 @@ def around(original: Callable[..., Any], strike: Callable[[tuple[Any, ...]], Non
 
 def fill_disk(limit: int) -> None:
     """Makes the disk look full before each checkpoint if the test asks for it. Python ignores the resulting SIGXFSZ."""
-    from umbel.server.storage.checkpoint import CheckpointStore
+    from umbel.server.storage.checkpoint_store import CheckpointStore
 
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
 

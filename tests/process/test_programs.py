@@ -24,8 +24,8 @@ from umbel.programs.answering_member import AnsweringMember
 from umbel.runner.directory import RunDirectory
 from umbel.runner.identities import Identities
 from umbel.server.options import Options
+from umbel.server.programs.question_service import QuestionService
 from umbel.server.programs.server import ProgramServer
-from umbel.server.programs.service import QuestionService
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
 from umbel.wire.tls import client_context

@@ -54,7 +54,7 @@ from umbel.server.spool.folder import SpoolFolder
 from umbel.server.spool.receiving import IncomingFile
 from umbel.server.storage import earlier_job
 from umbel.server.storage.best_model import BestModel
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.tensors import codecs, model_difference
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb

@@ -23,7 +23,7 @@ from umbel.core.global_model import Arrival
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.secure_aggregation.rounds import MaskedRounds
+from umbel.secure_aggregation.masked_rounds import MaskedRounds
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 

@@ -21,7 +21,7 @@ from safetensors.numpy import load_file
 
 import umbel
 from umbel.aggregation import member_dp
-from umbel.aggregation.round import RoundAggregation
+from umbel.aggregation.round_aggregation import RoundAggregation
 from umbel.aggregation.strategy import StrategyError
 from umbel.client.storage.client_files import ClientFiles
 from umbel.client.work import reuse

@@ -11,7 +11,7 @@ from reference.deployment import Deployment
 from reference.test_combinations import CASES, assert_same_bits, check, job_file
 
 import umbel
-from umbel.server.storage.checkpoint import CheckpointError
+from umbel.server.storage.checkpoint_store import CheckpointError
 
 
 class WithInitial(Case):

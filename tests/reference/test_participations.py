@@ -15,9 +15,9 @@ from reference.deployment import Deployment
 from reference.federation import Federation
 from reference.test_combinations import assert_model, no_waiting_for_the_disk  # noqa: F401 - a fixture
 
-from umbel.privacy.participations import ParticipationCount, TaskId
+from umbel.privacy.participation_count import ParticipationCount, TaskId
 from umbel.rounds import actions as do
-from umbel.rounds.members.pool import PoolMembership
+from umbel.rounds.members.pool_membership import PoolMembership
 
 BOUND = 5
 

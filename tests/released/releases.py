@@ -6,6 +6,7 @@ it. The tests beside the folders play all of them with today's product. A new re
 from __future__ import annotations
 
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -40,7 +41,23 @@ def taken_from(release: Path, part: str, folder: Path) -> Path:
     archive = subprocess.run(["git", "archive", release.name, part], cwd=HERE.parents[1], capture_output=True)
     assert archive.returncode == 0, f"{archive.stderr.decode()}The whole history is needed: git fetch --unshallow"
     subprocess.run(["tar", "x", "-C", str(folder)], input=archive.stdout, check=True)
+    if part == "runtime":
+        _write_metadata(release, folder / part)
     return folder / part
+
+
+def _write_metadata(release: Path, runtime: Path) -> None:
+    """Gives released sources their own entry points. With them on the path, these hide those of today's package."""
+    text = subprocess.check_output(["git", "show", f"{release.name}:pyproject.toml"], cwd=HERE, text=True)
+    project = tomllib.loads(text)["project"]
+    lines = []
+    for group, entry_points in project["entry-points"].items():
+        lines.append(f"[{group}]")
+        lines.extend(f"{name} = {target}" for name, target in entry_points.items())
+    metadata = runtime / f"umbel-{project['version']}.dist-info"
+    metadata.mkdir(exist_ok=True)
+    (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: umbel\nVersion: {project['version']}\n")
+    (metadata / "entry_points.txt").write_text("\n".join(lines))
 
 
 def unpacked(file: Path, folder: Path) -> Path:

@@ -18,7 +18,7 @@ from safetensors.numpy import load_file
 from unit.operator.hub.world import World, started
 
 from umbel.job import load, parse, resolve
-from umbel.server.storage.checkpoint import has_earlier_defaults
+from umbel.server.storage.checkpoint_store import has_earlier_defaults
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
 from umbel_operator.agent.approvals.series import read_series

@@ -271,14 +271,14 @@ def test_the_base_of_an_inner_peft_model_stays_unless_the_job_has_it() -> None:
 @pytest.mark.frameworks
 def test_a_stopped_simulation_goes_on_sending_its_frozen_base(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Release 0.4.0 did not recognize a peft model inside another module."""
-    save = simulation_checkpoints.Checkpoints.save_if_due
+    save = simulation_checkpoints.SimulationCheckpoints.save_if_due
 
     def save_and_stop(*arguments: Any) -> None:
         save(*arguments)
         raise KeyboardInterrupt
 
     monkeypatch.setattr(simulation_checkpoints, "EVERY_SECONDS", 0)
-    monkeypatch.setattr(simulation_checkpoints.Checkpoints, "save_if_due", save_and_stop)
+    monkeypatch.setattr(simulation_checkpoints.SimulationCheckpoints, "save_if_due", save_and_stop)
     with contextlib.suppress(KeyboardInterrupt):
         Study(tmp_path, [0]).simulate("inner_peft.py", "{data}")
     monkeypatch.undo()

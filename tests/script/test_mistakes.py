@@ -15,7 +15,7 @@ from umbel.client.loader import load
 from umbel.core.task_batch import JoinedJob
 from umbel.script.checkpoint import KeptObjects
 from umbel.script.errors import ScriptError
-from umbel.script.loop import weights_of
+from umbel.script.loop_run import weights_of
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.context import Context, call_of
 from umbel.tensors import frozen
@@ -137,11 +137,11 @@ def test_half_precision_in_a_wider_job_gets_a_notice(silo_with: Any) -> None:
 
 def test_frozen_weights_are_compared_in_the_script_that_trains(silo_with: Any) -> None:
     silo = silo_with("""
-from umbel.script import loop, weights
+from umbel.script import loop_run, weights
 model["base"] = np.ones(1)
 own = weights.TreeWeights(model)  # stands for a peft model, whose import takes seconds
 own.description = own.description._replace(frozen=["base"])
-loop.weights_of = lambda model: own
+loop_run.weights_of = lambda model: own
 for epoch in script.rounds(range(2), model, examples=1): pass
 """)
     silo.layout = Layout(()).with_frozen({"base": frozen.digest(np.zeros(1))})

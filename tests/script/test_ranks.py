@@ -84,7 +84,7 @@ def test_at_a_deadline_a_trainers_ranks_stop_after_the_same_step(tmp_path: Path,
 @pytest.fixture
 def link() -> Iterator[ClientLink]:
     """That of rank 1."""
-    from umbel.script.ranks import RankLink
+    from umbel.script.rank_link import RankLink
 
     ours, theirs = Pipe()
     with ours, theirs, mock.patch.dict(os.environ):
@@ -113,13 +113,13 @@ def test_the_manuals_recipe_gives_lightning_the_last_of_four_ranks(
     """A number stands in for the GPUs, and variables for `srun`."""
     import lightning
 
-    from umbel.script import ranks
+    from umbel.script import rank_link
 
     slurm = {"SLURM_NTASKS": "4", "SLURM_NODEID": "1", "SLURM_STEP_TASKS_PER_NODE": tasks_per_node}
     ours, theirs = Pipe()
     with ours, theirs, mock.patch.dict(os.environ, slurm if tasks_per_node else {}):
-        with mock.patch.object(ranks, "visible_gpus", return_value=gpus):
-            ranks.RankLink(theirs, RankPlace(rank=3, size=4, local=local, host="127.0.0.1", port=0))
+        with mock.patch.object(rank_link, "visible_gpus", return_value=gpus):
+            rank_link.RankLink(theirs, RankPlace(rank=3, size=4, local=local, host="127.0.0.1", port=0))
         assert int(os.environ["LOCAL_WORLD_SIZE"]) == devices
         trainer = lightning.Trainer(accelerator="cpu", devices=devices, num_nodes=4 // devices, logger=False)
         assert (trainer.world_size, trainer.global_rank, trainer.local_rank) == (4, 3, local_rank)
@@ -128,7 +128,7 @@ def test_the_manuals_recipe_gives_lightning_the_last_of_four_ranks(
 
 def first_rank_says(call: str, examples_or_stopped: float, loss: float = 0) -> Any:
     """Fakes the row that rank 0 sends. ``call``: a name of `RankCall`."""
-    from umbel.script.ranks import CALLS, RankCall
+    from umbel.script.rank_link import CALLS, RankCall
 
     values = [CALLS.index(RankCall[call]), examples_or_stopped, loss]
     return mock.patch("torch.distributed.all_gather", lambda rows, own, group: rows[0].copy_(own.new_tensor(values)))

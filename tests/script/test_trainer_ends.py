@@ -13,7 +13,7 @@ import pytest
 
 from umbel import script
 from umbel.common.closing import LOST_BEST
-from umbel.script.loop import LoopRun
+from umbel.script.loop_run import LoopRun
 from umbel.script.messages import ScriptTask, Trained, Validated
 from umbel.script.trainers.best_files import BestFiles
 

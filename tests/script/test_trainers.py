@@ -17,7 +17,7 @@ import pytest
 
 from umbel import script
 from umbel.script.errors import ScriptError
-from umbel.script.loop import LoopRun
+from umbel.script.loop_run import LoopRun
 from umbel.script.messages import MODEL, Checkpoint, LoopReached, ScriptTask, TopReached, Trained, Validated
 from umbel.script.trainers import TrainerRun
 from umbel.script.weights import digest_of

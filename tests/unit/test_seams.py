@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 MAY_NAME_STRATEGIES = {
     "manifest/strategies.py": "the list of the built-in strategies",
     "frameworks/flower/support.py": "the list of their equivalents in Flower",
-    "conformance/stage.py": "plays a server that sends a FedProx task",
+    "conformance/scenario.py": "plays a server that sends a FedProx task",
 }
 MAY_ASK_FOR_MASKS = {
     "secure_aggregation/server_side.py": "decides for the server and the simulation",
@@ -31,8 +31,8 @@ MAY_ASK_FOR_MASKS = {
     "rounds/state.py": "the round engine is told whether a sum has to be unmasked",
     "rounds/transitions.py": "the round engine waits for the unmasking",
     "core/questions/engine.py": "the engine of a program is told the same",
-    "server/programs/driver.py": "runs the secure sum for which that engine waits",
-    "runner/advice.py": "describes a job",
+    "server/programs/question_driver.py": "runs the secure sum for which that engine waits",
+    "runner/advising_presenter.py": "describes a job",
     "sizing/job.py": "describes a job",
     "sizing/round_time.py": "estimates the time for masks",
     "runner/planning/transfer_time.py": "describes that estimate",

@@ -15,7 +15,7 @@ import pytest
 from numpy.typing import NDArray
 
 from umbel.aggregation.checks import examine
-from umbel.aggregation.round import RoundAggregation
+from umbel.aggregation.round_aggregation import RoundAggregation
 from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import create
 from umbel.tensors.layout import Layout

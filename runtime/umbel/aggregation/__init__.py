@@ -1,5 +1,5 @@
 """Checks the silos' results, adds them up exactly, and decides which sums may be published.
 
-Begin at `round`, which collects the updates of one round in an `accumulator`. `strategy` is the contract of the code
-that turns their mean into the next model, and `release` applies the privacy thresholds to metrics.
+Begin at `round_aggregation`, which collects the updates of one round in an `accumulator`. `strategy` is the contract of
+the code that turns their mean into the next model, and `release` applies the privacy thresholds to metrics.
 """

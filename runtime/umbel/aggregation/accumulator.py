@@ -178,10 +178,10 @@ class Accumulator:
             products -= rounded - offset  # exact
             products += offset * RESIDUAL_SCALE
             targets.append((products, self._residuals[index][block]))
-        for terms, total in targets:
+        for summands, total in targets:
             if overwrite:
                 total[...] = 0
-            total += np.add.reduce(terms.view(np.int64), axis=0)
+            total += np.add.reduce(summands.view(np.int64), axis=0)
 
     def _add_block(
         self,

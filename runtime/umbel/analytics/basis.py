@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.persons import Headcount
+from umbel.analytics.headcount import Headcount
 from umbel.analytics.rows import find_uncollected_columns, select_batches, step_of
 from umbel.analytics.suppression import suppress_if_small
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees

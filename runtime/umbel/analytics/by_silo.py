@@ -16,7 +16,7 @@ import numpy as np
 from scipy.special import chdtrc
 
 from umbel.analytics.report.digits import error_slack
-from umbel.analytics.report.terms import ModelTerms
+from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.rounded import describe, models
 from umbel.analytics.rounded.numbers import SIGNIFICANT, rounding_variance, wald
 from umbel.analytics.rows import Floats, analysis_of, step_of

@@ -48,7 +48,7 @@ from umbel.analytics.rounded.describe_questions import RoundedDescribeQuestions
 from umbel.analytics.rounded.questions import RoundedQuestions
 from umbel.analytics.rounded.weights import WeightQuestions
 from umbel.analytics.trees.program import boost
-from umbel.analytics.trees.silo import TreeQuestions
+from umbel.analytics.trees.questions import TreeQuestions
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.manifest.thresholds import is_rounded, silo_minimum
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefused

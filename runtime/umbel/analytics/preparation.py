@@ -20,7 +20,7 @@ from umbel.sdk.data_names import names_in
 from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Refusal, Silos, SilosRefused, question
 
 if TYPE_CHECKING:
-    from umbel.analytics.persons import Headcount
+    from umbel.analytics.headcount import Headcount
     from umbel.tables.table import Table
 
 LABEL = "label"
@@ -161,7 +161,7 @@ def _count_classes(ctx: QuestionContext) -> NDArray[np.int64]:
 
 
 def _headcount(*shape: int) -> Headcount:
-    from umbel.analytics.persons import Headcount  # needs the extra `tables`, unlike a vocabulary
+    from umbel.analytics.headcount import Headcount  # needs the extra `tables`, unlike a vocabulary
 
     return Headcount(*shape)
 

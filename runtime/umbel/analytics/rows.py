@@ -13,7 +13,7 @@ from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal
 from umbel.tables.expressions import UndefinedValue, evaluate
-from umbel.tables.persons import PERSON
+from umbel.tables.person_numbers import PERSON
 from umbel.tables.settings import TableSettings
 from umbel.tables.table import table_of
 

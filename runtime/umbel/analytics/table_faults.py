@@ -18,10 +18,10 @@ from umbel.manifest.expressions.earlier_steps import columns_used
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, Refusal
+from umbel.tables.converter import MOST_FAULTS
 from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 from umbel.tables.table import Table
-from umbel.tables.values import MOST_FAULTS
 
 STOPPED = "The check has stopped at this fault. Correct it, and run the command again."
 

@@ -21,7 +21,7 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
 from umbel.runner.reporting import all_warnings
 from umbel.runner.simulated.compare_jobs import JobSource, read_baselines, read_jobs, read_target
-from umbel.runner.simulated.comparing import PAGE, ComparisonRunner
+from umbel.runner.simulated.comparison_runner import PAGE, ComparisonRunner
 from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.sweep import points, read_sweep
 from umbel.simulation.executors.machines import ALONE, Machines

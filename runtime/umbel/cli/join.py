@@ -19,7 +19,7 @@ from umbel.runner.directory import locked
 from umbel.runner.planning.option_checks import check_readable
 from umbel.runner.remote.bundle import RunBundle, SiloTerms
 from umbel.runner.remote.hosting import host_and_port
-from umbel.runner.remote.joining import RemoteSilo, check_code
+from umbel.runner.remote.silo import RemoteSilo, check_code
 from umbel.wire import address
 
 

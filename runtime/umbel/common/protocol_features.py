@@ -21,7 +21,7 @@ INT4: Final = "int4"
 ALGORITHMS: Final = "algorithms"
 # Since 0.6.0. Its script's trainer can validate the model before round 1.
 INITIAL_VALIDATION: Final = "initial-validation"
-# Since 0.6.0. It limits how often it takes part; see `umbel.privacy.participations`.
+# Since 0.6.0. It limits how often it takes part; see `umbel.privacy.participation_count`.
 COUNTS_PARTICIPATIONS: Final = "counts-participations"
 # Since 0.6.0. It runs without the job's image, and asks for the digests of the server's code.
 COMPARES_CODE: Final = "compares_code"
@@ -63,7 +63,7 @@ BY_SILO: Final = "results-by-silo"
 SECURE_AGGREGATION: Final = "secure-aggregation"
 # Since 0.3.0. Masked numbers have carries; see `umbel.secure_aggregation.carries`.
 CARRIES: Final = "masks-with-carries"
-# Since 0.5.0. It is followed by the rule for scaling a masked update; see `umbel.secure_aggregation.scaling`.
+# Since 0.5.0. It is followed by the rule for scaling a masked update; see `umbel.secure_aggregation.scaling_rule`.
 SCALING_PREFIX: Final = "scaling:"
 # Since 0.5.0. The rule of a client that only asks which job this is.
 NO_SCALING: Final = "scaling:none"

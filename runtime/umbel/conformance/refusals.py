@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import ClientFault, Scenario
+from umbel.conformance.scenario import ClientFault, Scenario
 
 REST_SECONDS = 3.0
 # A client that keeps the protocol's pauses reconnects this often within this time in only one of 100 million runs.

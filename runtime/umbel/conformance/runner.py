@@ -15,12 +15,12 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.common.processes.process_start import start_or_undo
 from umbel.conformance import listeners
 from umbel.conformance.played_server import PlayedServer
-from umbel.conformance.stage import UID, ClientFault, Scenario, Subject
+from umbel.conformance.scenario import UID, ClientFault, Scenario, Subject
 from umbel.conformance.suite import CHECKS
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.server.starting_state import starting_state
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.wire import frames, pki
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Broadcast, Limits

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from umbel.conformance import checks, refusals, transfers
-from umbel.conformance.stage import Scenario
+from umbel.conformance.scenario import Scenario
 
 Play = Callable[[Scenario], Awaitable[None]]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, ClientFault, Scenario
+from umbel.conformance.scenario import ACCEPTED, AGAIN, CLOSED, ClientFault, Scenario
 from umbel.wire import umbel_pb2 as pb
 
 RETRY_SECONDS = 1.5  # longer than the pause before a first retry

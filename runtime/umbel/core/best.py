@@ -15,7 +15,7 @@ def describe_if_best(
     """Returns the metric and its value if a model with these values is better than ``best``; otherwise {}.
 
     ``silos`` says how the silos that have measured ``values`` relate to those that have measured ``best``. A mean over
-    other silos never wins, and one over a wider set always does; see `umbel.rounds.comparison`.
+    other silos never wins, and one over a wider set always does; see `umbel.rounds.silo_set`.
     """
     keep = job.spec.model.keep
     if keep is None:

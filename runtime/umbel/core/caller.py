@@ -187,7 +187,7 @@ class Caller(ABC):
         if call.counter.nothing_done:
             raise Unfinished(NO_STEP_IN_TIME)
 
-        # The algorithm's terms can be added to a single gradient afterwards, but not to the steps of a training.
+        # The algorithm's additions can be applied to a single gradient afterwards, but not to the steps of a training.
         if update.gradients:
             if not old_private.keys().isdisjoint(update.parameters):
                 self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)

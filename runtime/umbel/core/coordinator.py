@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from umbel.aggregation.round import AdmittedUpdate, RoundResult
+from umbel.aggregation.round_aggregation import AdmittedUpdate, RoundResult
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.strategy import RoundStart, StrategyError, UpdateFacts, weighted
 from umbel.common.protocol_features import FIXED_WEIGHTS, SITE_WEIGHTS

@@ -23,7 +23,7 @@ from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.member_dp import sum_noise
 from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
-from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
+from umbel.aggregation.round_aggregation import AdmittedUpdate, RoundAggregation, RoundResult
 from umbel.aggregation.single_updates import RebasingStrategy
 from umbel.aggregation.spooled_sum import SpooledUpdate, examine_spooled
 from umbel.aggregation.strategy import RoundStart, UpdateFacts

@@ -8,12 +8,12 @@ from typing import Any
 from umbel.aggregation.departures import RESCALE_CAP, SITE_WEIGHT
 from umbel.aggregation.member_dp import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
-from umbel.aggregation.round import RoundResult
+from umbel.aggregation.round_aggregation import RoundResult
 from umbel.core.best import describe_if_best
+from umbel.core.evaluation_sums import EvaluationSums
 from umbel.core.gain_keeper import GainKeeper
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
-from umbel.core.silo_results import EvaluationSums
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
 from umbel.rounds import actions as do

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.query import Bytes, Query
-from umbel.aggregation.round import RoundResult
+from umbel.aggregation.round_aggregation import RoundResult
 from umbel.aggregation.spooled_sum import SpooledSum, SpooledUpdate, SpoolError
 from umbel.algorithms.stateful import Stateful
 from umbel.core.global_model import MASTER, Accepted, GlobalModel, add_finitely, master_dtype

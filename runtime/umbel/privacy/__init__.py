@@ -10,7 +10,7 @@ charged before it begins, also if it then fails. A value that cannot be bounded 
 
 - `terms` has the settings as a silo has approved them, and `noise` derives the size of the noise from them.
 - `rdp_accountant` is the Rényi accountant. `pld_accountant` and `loss_distribution` are the PLD accountant.
-- `attempts` counts a silo's attempts on its disk, and `participations` those of a pool's device.
+- `stored_budget` counts a silo's attempts on its disk, and `participation_count` those of a pool's device.
 - `sent_evaluation` makes a repeated evaluation free, and `upload_note` keeps a restarted device from being twice
   in one sum.
 - `dp_sgd` has the limits of one private training. `umbel.frameworks.torch.dp_sgd` carries it out, beside the torch

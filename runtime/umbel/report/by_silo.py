@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from umbel.common.baselines import ALONE, INITIAL, name_gain
 from umbel.common.console_table import format_table
-from umbel.core.silo_results import accuracy_interval
+from umbel.core.evaluation_sums import accuracy_interval
 from umbel.privacy.counts import ACCURACY
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table

@@ -1,6 +1,6 @@
 """What a job remembers of absent silos through a restart: how many rounds lacked one, and how long to wait for one.
 
-It holds counts and durations, and no names. `attendance` has the streaks of the latest rounds.
+It holds counts and durations, and no names. `missed_rounds` has the streaks of the latest rounds.
 """
 
 from __future__ import annotations

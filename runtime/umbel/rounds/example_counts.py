@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from umbel.rounds.comparison import SiloSet
+from umbel.rounds.silo_set import SiloSet
 
 EXAMPLES_CHANGED = "ExamplesChanged"  # the kind of the warning, which is also a reason of the job's condition
 

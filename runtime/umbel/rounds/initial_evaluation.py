@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from umbel.job import FederatedJob, Metric
 from umbel.manifest.fields.rounds import LOSS
+from umbel.rounds.early_stopping import NOISE_WIDTHS, RISE_FACTOR
 from umbel.rounds.events import Evaluated
-from umbel.rounds.stopping import NOISE_WIDTHS, RISE_FACTOR
 
 # The kinds of warnings, which are also reasons of the job's condition.
 WORSE_THAN_INITIAL = "WorseThanInitial"

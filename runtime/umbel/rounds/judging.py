@@ -1,6 +1,6 @@
 """Decides after an evaluation whether the job ends: it has diverged, has met ``stopWhen``, or cannot be evaluated.
 
-A metric is compared only with earlier values over the same silos; see `umbel.rounds.comparison`.
+A metric is compared only with earlier values over the same silos; see `umbel.rounds.silo_set`.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
-from umbel.rounds.comparison import SiloSet
-from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
+from umbel.rounds.silo_set import SiloSet
 from umbel.rounds.state import State
 
 CONFIRMATIONS = 3  # evaluations in a row at the target, after which silos that never evaluate are not waited for

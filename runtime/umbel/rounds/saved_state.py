@@ -12,13 +12,13 @@ from typing import Any
 
 from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attendance import MissedRounds
-from umbel.rounds.comparison import SiloSet
+from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.initial_evaluation import InitialEvaluation
+from umbel.rounds.missed_rounds import MissedRounds
 from umbel.rounds.pace import RoundPace
 from umbel.rounds.return_rate import ReturnRate
-from umbel.rounds.stopping import EarlyStopping
+from umbel.rounds.silo_set import SiloSet
 from umbel.rounds.warnings import UpdateCounts
 
 # The end of the message of a job that is Complete with its initial model.

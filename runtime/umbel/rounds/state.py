@@ -10,7 +10,7 @@ from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
-from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.events import PreflightChanged, StartingChanged
 from umbel.rounds.example_counts import ExampleCounts
 from umbel.rounds.members.membership import Membership

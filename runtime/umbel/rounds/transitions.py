@@ -20,7 +20,7 @@ from umbel.rounds import budget, judging, preflight, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
-from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.members.membership import GONE_AFTER
 from umbel.rounds.saved_state import CONTINUED, RESUMED, SAME_CLOSING, SOME_ENDED, UNCHANGED

@@ -11,9 +11,9 @@ from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds.absences import Absences
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attendance import MissedRounds
+from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.initial_evaluation import InitialEvaluation
-from umbel.rounds.stopping import EarlyStopping
+from umbel.rounds.missed_rounds import MissedRounds
 
 # The kinds of warnings, which are also the reasons of the job's condition.
 EXTRAPOLATED = "Extrapolated"

@@ -23,9 +23,9 @@ from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.data_names import file_metadata
 from umbel.server.programs.preparation import kept_result
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
-from umbel.server.storage.lock import StateLock, StateLocked
+from umbel.server.storage.state_lock import StateLock, StateLocked
 
 LONGER = "--rounds cannot lengthen a script's loop, so start a new run, with this run's model as spec.model.initial"
 

@@ -28,7 +28,7 @@ from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms
 from umbel.report import records
 from umbel.report.units import as_best, short
 from umbel.runner import datasets, debugging, final_rows, program_results, tables
-from umbel.runner.advice import AdvisingPresenter, SiloNotices
+from umbel.runner.advising_presenter import AdvisingPresenter, SiloNotices
 from umbel.runner.directory import RunDirectory
 from umbel.runner.forking import servers
 from umbel.runner.identities import Identities

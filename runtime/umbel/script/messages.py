@@ -124,7 +124,7 @@ class Trained(NamedTuple):
     """Follows the trained tensors. The script then writes the ``checkpoint``, while the update travels.
 
     ``done``, ``planned``: steps; the latter is 0 if unknown. ``paused``: the time was up. ``corrected``: the names of
-    the tensors whose gradients have got the strategy's terms. ``closing``: the tensors are from after the loop.
+    the tensors whose gradients have got the strategy's additions. ``closing``: the tensors are from after the loop.
     ``narrowed``: a weight that the script has in half precision, although the job's type is wider.
     ``best_round``, ``by_trainer``: of a trainer's closing update; see `umbel.rounds.scripts`.
     """

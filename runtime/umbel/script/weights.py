@@ -76,12 +76,12 @@ class Weights(ABC):
         """Raises ScriptError if an optimizer among these objects trains a tensor that the model lacks."""
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
-        """Hooks into the optimizers until ``until`` is closed. The hooks count the steps, and add the strategy's terms
-        to the gradients: the proximal term, and ``correction``."""
+        """Hooks into the optimizers until ``until`` is closed. The hooks count the steps, and apply the strategy's
+        additions to the gradients: the proximal term, and ``correction``."""
         raise ScriptError(f"{task.strategy} needs a torch module; use another strategy, or `federate`")
 
     def get_watched_steps(self) -> tuple[int, Sequence[str], Collection[Remark]]:
-        """Returns the steps since `watch`, the names of the tensors that have got the terms, and any notices."""
+        """Returns the steps since `watch`, the names of the tensors that have got the additions, and any notices."""
         raise NotImplementedError
 
 

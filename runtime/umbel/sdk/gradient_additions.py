@@ -1,6 +1,6 @@
 """What an algorithm adds to the gradients of a client's training, beside the proximal term of the parameter ``mu``.
 
-`umbel.Proximal` and the adapter for torch apply the terms.
+`umbel.Proximal` and the adapter for torch apply the additions.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from typing import Any
 
 @dataclass
 class GradientAdditions:
-    """The terms that an algorithm asks a client to add to its gradients, and a record of whether the client did.
+    """What an algorithm asks a client to add to its gradients, and a record of whether the client did.
 
     Attributes:
         anchor: The model towards which the proximal term pulls, as arrays by name. None means the received model.
         correction: What is added to each gradient, as arrays by name.
         plain_rate: The learning rate, if the algorithm is correct only for plain SGD.
-        used: Whether the client's code has read the terms.
+        used: Whether the client's code has read the additions.
         after_step: A function that gets the tensors after each step, and returns whether it has written to them.
         corrected: The names of the tensors whose gradients have received their ``correction``.
     """

@@ -8,8 +8,8 @@ without secure aggregation, because each silo weights and rounds its update as t
 docs/privacy/secure-aggregation.md has the exceptions.
 
 Code outside this package does not ask whether a job has secure aggregation. `server_side` has the interface that the
-server and the simulation call, and `umbel.client.privacy.silo_aggregation` has that of the silo. Behind them, `rounds`
-and `server_sum` run the protocol at the server, and `silo` and `silo_sum` run it in a silo.
+server and the simulation call, and `umbel.client.privacy.silo_aggregation` has that of the silo. Behind them,
+`masked_rounds` and `server_sum` run the protocol at the server, and `masking_silo` and `silo_sum` run it in a silo.
 
 The code uses the terms of docs/reference/secure-aggregation-protocol.md:
 

@@ -12,8 +12,8 @@ from umbel.core.questions.answering import Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.privacy.endorsement import framed
 from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
+from umbel.secure_aggregation.masking_silo import ANSWERS, MaskingSilo, OpenSum, Token
 from umbel.secure_aggregation.server_sum import ServerSum
-from umbel.secure_aggregation.silo import ANSWERS, MaskingSilo, OpenSum, Token
 from umbel.wire import umbel_pb2 as pb
 
 CHECKSUM = FormEntry("", INTEGER, ())  # the last entry in the form of a masked answer

@@ -21,9 +21,9 @@ from umbel.core.global_model import GlobalModel
 from umbel.core.host import Host
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
-from umbel.secure_aggregation.model import MaskedModel
-from umbel.secure_aggregation.rounds import MaskedRounds
-from umbel.secure_aggregation.scaling import ScalingRule
+from umbel.secure_aggregation.masked_model import MaskedModel
+from umbel.secure_aggregation.masked_rounds import MaskedRounds
+from umbel.secure_aggregation.scaling_rule import ScalingRule
 from umbel.secure_aggregation.update_words import count_words, has_buffers
 from umbel.tensors import codecs
 from umbel.tensors.layout import Array, Layout

@@ -11,7 +11,7 @@ from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation.identity import Objection
-from umbel.secure_aggregation.silo import MaskingSilo, OpenSum, PendingMetrics, token_of
+from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
 from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, has_buffers, layout_digest
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of

@@ -26,7 +26,7 @@ from umbel.aggregation import checks
 from umbel.aggregation.accumulator import BLOCK, RESIDUAL_BITS, Accumulator
 from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.query import Query
-from umbel.aggregation.round import RoundAggregation
+from umbel.aggregation.round_aggregation import RoundAggregation
 from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, UpdateFacts, weighted
 from umbel.aggregation.value_sum import DIGIT_BITS, digit_positions
 from umbel.privacy.terms import JobTerms
@@ -39,7 +39,7 @@ from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
 if TYPE_CHECKING:
-    from umbel.secure_aggregation.model import MaskedModel
+    from umbel.secure_aggregation.masked_model import MaskedModel
 
 COUNTS = 3  # the words between the update and the strategy's sums
 MAX_PLANNED_STEPS = 2**48  # so that their sum cannot overflow

@@ -29,9 +29,9 @@ from umbel.server.options import Options
 from umbel.server.programs.preparation import PreparationServer, keep_result, kept_result, result_of_model
 from umbel.server.programs.process import ProgramUnloadable
 from umbel.server.programs.server import ProgramServer
-from umbel.server.storage.checkpoint import FULL, CheckpointError, has_earlier_defaults
-from umbel.server.storage.lock import StateInUse, StateLock, StateLocked
+from umbel.server.storage.checkpoint_store import FULL, CheckpointError, has_earlier_defaults
 from umbel.server.storage.model_uri import ModelUriError
+from umbel.server.storage.state_lock import StateInUse, StateLock, StateLocked
 from umbel.server.telemetry.tracing import TracingMissing
 from umbel.sizing.advice import ServerTooSmall
 from umbel.tensors import allocator

@@ -19,7 +19,7 @@ from umbel.manifest.changes import TERM_BOUNDS
 from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.manifest.fields.scalars import MAX_URI
 from umbel.rounds.events import UNSET
-from umbel.server.control import OperatorControl
+from umbel.server.operator_control import OperatorControl
 from umbel.wire.address import join, split
 from umbel.wire.credentials import Credentials
 from umbel.wire.listening import listen, stop_accepting

@@ -30,7 +30,7 @@ from umbel.server.storage.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import TERMINAL, Publication
 from umbel.server.telemetry.silo_table import TRAINING
-from umbel.server.worker import SMALL_BYTES, WorkerThread, to_the_end
+from umbel.server.worker_thread import SMALL_BYTES, WorkerThread, to_the_end
 from umbel.wire import umbel_pb2 as pb
 
 T = TypeVar("T")

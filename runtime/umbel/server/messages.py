@@ -16,7 +16,7 @@ from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
-from umbel.secure_aggregation import scaling
+from umbel.secure_aggregation import scaling_rule
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
@@ -52,7 +52,7 @@ REFUSALS = {  # reason -> (message, permanent)
         "the model has buffers, and this client's secure aggregation would reveal their values; update it to Umbel 0.3",
         True,
     ),
-    "SCALING": (scaling.MISMATCH, True),
+    "SCALING": (scaling_rule.MISMATCH, True),
     "QUESTIONS": ("the job asks questions; update this client, and give it the approved job with --privacy", True),
     "BAD_EXAMPLE_COUNT": (
         "the number of examples must be between 1 and spec.limits.maxExamples, and so must a site's weight",

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from umbel.common import files
 from umbel.job import FederatedJob
 from umbel.server import endpoints
-from umbel.server.control import OperatorControl
+from umbel.server.operator_control import OperatorControl
 from umbel.server.options import Options
 from umbel.server.telemetry.logs import Log
 from umbel.wire import pki, registry

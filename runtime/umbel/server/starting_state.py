@@ -16,7 +16,7 @@ from umbel.job import FederatedJob
 from umbel.server.initial_model import InitialModelError, LoadedModel, initial_model
 from umbel.server.spool.folder import SpoolFolder
 from umbel.server.storage import earlier_job
-from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointInfo, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.telemetry.logs import Log
 from umbel.sizing.advice import check_server

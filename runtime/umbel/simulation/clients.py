@@ -1,7 +1,7 @@
 """The interface through which a simulation calls the user's client for its virtual clients.
 
-`one_by_one` implements it for every client. `batched` trains many virtual clients at once if the user's client can.
-`workers` and `on_dask` spread the work over several processes, which use one of the first two.
+`one_by_one` implements it for every client. `batched_clients` trains many virtual clients at once if the user's client
+can. `workers` and `on_dask` spread the work over several processes, which use one of the first two.
 """
 
 from __future__ import annotations

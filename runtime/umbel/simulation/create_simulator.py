@@ -18,7 +18,7 @@ from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client, Unsupported
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import initial_model
-from umbel.simulation import scripts
+from umbel.simulation import scripted_silos
 from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import ClientError, Clients, fault_of
@@ -49,7 +49,7 @@ def create_simulator(
     allocator.keep_freed_for_training()
     spec = plan.job.spec
     if spec.app.script:
-        scripts.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
+        scripted_silos.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
         found, own = _from_checkpoint(app, plan, complain)

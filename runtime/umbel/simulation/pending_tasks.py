@@ -17,8 +17,8 @@ from umbel.aggregation.checks import ValueCheck
 from umbel.core.silo_state import from_bytes, to_bytes
 from umbel.core.task_batch import Bytes, FailedCall, TaskBatch, TrainedBatch
 from umbel.core.training_notes import NO_NOTES, TrainingNotes
-from umbel.simulation.network import ReceivedReplies
 from umbel.simulation.population.devices import Participation
+from umbel.simulation.virtual_network import ReceivedReplies
 from umbel.tensors.layout import Array
 
 

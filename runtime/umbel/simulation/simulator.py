@@ -35,15 +35,15 @@ from umbel.rounds import events as ev
 from umbel.rounds.members.population import SESSION
 from umbel.rounds.view import View
 from umbel.server.telemetry.silo_table import SiloTable
-from umbel.simulation.answers import EPOCH, AnswerHandler
+from umbel.simulation.answer_handler import EPOCH, AnswerHandler
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import Clients
-from umbel.simulation.network import ReceivedReplies, VirtualNetwork
 from umbel.simulation.pending_tasks import PendingTasks, SimulatedTask
 from umbel.simulation.population.devices import Devices, Participation
 from umbel.simulation.population.members import members_of
 from umbel.simulation.settings import TEST, SimulationPlan
 from umbel.simulation.snapshot import Saver, Snapshot, named
+from umbel.simulation.virtual_network import ReceivedReplies, VirtualNetwork
 
 NONE = (0, 0)  # in place of round and attempt: no round is open
 

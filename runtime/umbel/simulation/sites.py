@@ -12,7 +12,7 @@ from umbel.aggregation.release import Floors, Releaser
 from umbel.core.task_batch import FailedCall, TaskBatch
 from umbel.simulation.baselines import Baseline, LocalBaseline
 from umbel.simulation.clients import SCRIPT_ENDED
-from umbel.simulation.scripts import ScriptedSilos
+from umbel.simulation.scripted_silos import ScriptedSilos
 from umbel.simulation.simulator import Simulator
 
 MOST_SILOS = 20  # the local models need the square of this many evaluations

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from umbel.tables.columns import key, tidy
+from umbel.tables.converter import MISSING_KEYS
 from umbel.tables.errors import TableError, not_a_record, quoted
 from umbel.tables.notation import readings
 from umbel.tables.settings import TableSettings
 from umbel.tables.sheets.sheet import stored_places
 from umbel.tables.source import Block, names_in
-from umbel.tables.values import MISSING_KEYS
 
 TOTAL = re.compile(r"(grand |sub)?totals?|totale|totaal|sum|summe|gesamt(summe|ergebnis)?|mean|average|mittelwert")
 TOTAL_WORD = re.compile(rf"\b({TOTAL.pattern})\b", re.IGNORECASE)

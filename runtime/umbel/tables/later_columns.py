@@ -9,10 +9,10 @@ from dataclasses import dataclass
 
 from umbel.manifest.expressions.grammar import EarlierResult, Expression, columns_in, parse_expression, results_in
 from umbel.tables.columns import DeclaredColumn
+from umbel.tables.converter import categorized
 from umbel.tables.errors import TableError
 from umbel.tables.expressions import UndefinedValue, Values, evaluate
 from umbel.tables.store import Batch, Store
-from umbel.tables.values import categorized
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,12 +9,12 @@ import numpy as np
 import pyarrow as pa
 
 from umbel.tables.columns import DeclaredColumn, key
+from umbel.tables.converter import Converter, Values
 from umbel.tables.errors import TableError
 from umbel.tables.notation import Notation
 from umbel.tables.settings import LocalValues, TableSettings
 from umbel.tables.source import Cells
 from umbel.tables.totals import TotalsRowCheck
-from umbel.tables.values import Converter, Values
 
 DIGITS = 14  # of a converted value: 1.15 m are 115 cm, and not 114.99999999999999, which is below a cut at 115
 
@@ -42,7 +42,7 @@ def check_mapped_columns(settings: TableSettings, header: Sequence[str]) -> None
 
 
 class _MappingConverter(Converter):
-    """A converter that first reads the cells in the site's terms, and then as the job declares them."""
+    """A converter that first reads the cells in the site's own values, and then as the job declares them."""
 
     def __init__(
         self,

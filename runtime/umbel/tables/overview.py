@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from umbel.tables.columns import DeclaredColumn, Label, tidy
+from umbel.tables.converter import MISSING_KEYS, Converter, Values
 from umbel.tables.dates import date_text
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import TableError
@@ -19,7 +20,6 @@ from umbel.tables.settings import TableSettings
 from umbel.tables.source import Block, is_numeral
 from umbel.tables.table import Table, file_at, marks_of, source_of
 from umbel.tables.totals import TotalsRowCheck
-from umbel.tables.values import MISSING_KEYS, Converter, Values
 
 MOST_TEXTS = 8  # distinct ones that are shown of a column
 

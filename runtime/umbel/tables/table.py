@@ -20,6 +20,7 @@ from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.sdk.questions import QuestionContext
 from umbel.tables.archives import is_archive
 from umbel.tables.columns import DeclaredColumn, columns_of
+from umbel.tables.converter import categorized
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import AbsentColumns, TableError
 from umbel.tables.expressions import UndefinedValue, evaluate
@@ -27,7 +28,7 @@ from umbel.tables.later_columns import LaterColumns
 from umbel.tables.local_values import check_mapped_columns, converter_of
 from umbel.tables.parquet import ParquetFile
 from umbel.tables.parts import PART, find_parts, is_one_table, list_table_files
-from umbel.tables.persons import PERSON, PersonNumbers
+from umbel.tables.person_numbers import PERSON, PersonNumbers
 from umbel.tables.reading import reading
 from umbel.tables.readstat import ReadstatFile, readstat_format
 from umbel.tables.settings import TableSettings
@@ -36,7 +37,6 @@ from umbel.tables.store import Batch, Store
 from umbel.tables.text_file import TextFile
 from umbel.tables.text_parts import TextParts
 from umbel.tables.totals import TotalsRowCheck
-from umbel.tables.values import categorized
 from umbel.tables.workbook import Workbook
 
 SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")

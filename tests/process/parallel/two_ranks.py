@@ -20,7 +20,7 @@ import umbel
 from umbel.client.initial import make
 from umbel.frameworks.torch.empty_module import build_without_weights
 from umbel.frameworks.torch.parallel.building import distribute_module
-from umbel.frameworks.torch.parallel.group import RankGroup
+from umbel.frameworks.torch.parallel.rank_group import RankGroup
 from umbel.sdk.context import call_of, changed
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.checks import examine
-from umbel.aggregation.round import RoundAggregation, RoundResult
+from umbel.aggregation.round_aggregation import RoundAggregation, RoundResult
 from umbel.aggregation.strategy import RoundStart, Strategy, UpdateFacts
 from umbel.algorithms import create
 from umbel.manifest import strategies

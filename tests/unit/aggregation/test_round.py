@@ -11,7 +11,7 @@ from unit.aggregation.cohort import Arrays, Sent, Server, built_in
 from unit.aggregation.own_rule import Diverging, Heavy, Scaled
 
 from umbel.aggregation.accumulator import BLOCK
-from umbel.aggregation.round import RoundResult
+from umbel.aggregation.round_aggregation import RoundResult
 from umbel.aggregation.strategy import StrategyError
 from umbel.algorithms import create
 

@@ -6,8 +6,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from umbel.analytics.persons import MAX_BITS, Headcount
-from umbel.tables.persons import PERSON
+from umbel.analytics.headcount import MAX_BITS, Headcount
+from umbel.tables.person_numbers import PERSON
 
 
 @pytest.mark.parametrize("width", [1, 7, MAX_BITS])

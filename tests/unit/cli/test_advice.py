@@ -11,7 +11,7 @@ import pytest
 from umbel.client.reporting.notices import CODE, METRIC, Notices
 from umbel.job import FederatedJob, parse, resolve
 from umbel.runner import status
-from umbel.runner.advice import MOST, AdvisingPresenter, SiloNotices
+from umbel.runner.advising_presenter import MOST, AdvisingPresenter, SiloNotices
 from umbel.runner.progress import QuietPresenter
 
 SILOS = ("a", "b", "c")

@@ -34,7 +34,8 @@ class Naming(Adding):
     ],
 )
 async def test_an_update_has_the_names_only_if_both_sides_want_that(tmp_path, monkeypatch, asks, hides, sent):
-    monkeypatch.setattr(Protection, "hides_rows", hides == "terms")  # the fake server has no masks; see the next test
+    # The fake server has no masks; see the next test.
+    monkeypatch.setattr(Protection, "hides_rows", hides == "terms")
     server = FakeServer({"w": np.zeros(3, np.float32)})
     running = asyncio.create_task(member(Naming(), server, tmp_path).run())
     try:

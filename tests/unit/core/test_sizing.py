@@ -24,7 +24,7 @@ from umbel.job import FederatedJob, resolve
 from umbel.runner.planning.estimate import ModelSize, model_size
 from umbel.server.initial_model import LoadedModel
 from umbel.server.starting_state import starting_state
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.sizing import advice, machine
 from umbel.sizing.job import job_needs
 from umbel.sizing.need import GIB, MIB

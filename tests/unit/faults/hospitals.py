@@ -23,7 +23,7 @@ from umbel.client.work.transfer import Transfer
 from umbel.privacy.terms import JobTerms, PrivacyFile, noise_of
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.secure_aggregation.silo import UPDATES, token_of
+from umbel.secure_aggregation.masking_silo import UPDATES, token_of
 from umbel.server import messages as server_messages
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb

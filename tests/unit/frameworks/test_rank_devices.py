@@ -9,7 +9,7 @@ import torch
 import torch.distributed as dist
 
 from umbel.client.environment import gpus
-from umbel.frameworks.torch.parallel import group
+from umbel.frameworks.torch.parallel import rank_group
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
@@ -39,30 +39,30 @@ def test_ranks_on_one_machine_are_compared_with_its_gpus(monkeypatch, kind, coun
 def test_under_a_scheduler_the_ranks_compare_their_gpus(monkeypatch, kind, other):
     show(monkeypatch, kind, 1)
     (store := dist.HashStore()).set("umbel/gpu/1", "second")
-    group.check_devices(store, 0, 2, torch.device(kind, 0))
+    rank_group.check_devices(store, 0, 2, torch.device(kind, 0))
     store.set("umbel/gpu/1", other)
     with pytest.raises(Unsupported, match="2 ranks need one GPU each, but they have 1"):
-        group.check_devices(store, 0, 2, torch.device(kind, 0))
+        rank_group.check_devices(store, 0, 2, torch.device(kind, 0))
 
 
 @pytest.mark.parametrize(("count", "number"), [(0, "1"), (1, "0"), (2, "1")])
 def test_accelerate_is_told_a_device_that_the_rank_sees(monkeypatch, kind, count, number):
     show(monkeypatch, kind, count)
-    monkeypatch.setattr(group, "os", SimpleNamespace(environ={}))
+    monkeypatch.setattr(rank_group, "os", SimpleNamespace(environ={}))
     monkeypatch.setattr(dist, "is_initialized", lambda: True)
     monkeypatch.setattr(dist, "new_group", lambda backend: None)
-    group.RankGroup(Context(rank=1, world_size=2, local_rank=1))
-    assert group.os.environ["LOCAL_RANK"] == number
+    rank_group.RankGroup(Context(rank=1, world_size=2, local_rank=1))
+    assert rank_group.os.environ["LOCAL_RANK"] == number
 
 
 def test_each_rank_takes_its_gpu_and_the_vendors_backend(monkeypatch, kind):
     show(monkeypatch, kind, 2)
     (store := dist.HashStore()).set("umbel/gpu/0", "second")
     backends = []
-    monkeypatch.setattr(group, "os", SimpleNamespace(environ={}))
-    monkeypatch.setattr(group.RankGroup, "_open_store", lambda *_: store)
+    monkeypatch.setattr(rank_group, "os", SimpleNamespace(environ={}))
+    monkeypatch.setattr(rank_group.RankGroup, "_open_store", lambda *_: store)
     monkeypatch.setattr(dist, "is_initialized", lambda: False)
     monkeypatch.setattr(dist, "init_process_group", lambda backend, **_: backends.append(backend))
     monkeypatch.setattr(dist, "new_group", lambda backend: None)
-    assert group.RankGroup(Context(rank=1, world_size=2, local_rank=1)).device == torch.device(kind, 1)
+    assert rank_group.RankGroup(Context(rank=1, world_size=2, local_rank=1)).device == torch.device(kind, 1)
     assert backends == [f"cpu:gloo,{kind}:{dist.Backend.default_device_backend_map[kind]}"]

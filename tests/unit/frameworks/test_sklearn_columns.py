@@ -27,7 +27,7 @@ from umbel.sdk.context import call_of
 from umbel.sdk.data_names import DataMismatch
 from umbel.server.starting_state import starting_state
 from umbel.server.storage import earlier_job
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.tensors.layout import Layout
 
 pytestmark = pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")

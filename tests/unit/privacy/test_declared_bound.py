@@ -13,7 +13,7 @@ from torch.nn.functional import binary_cross_entropy_with_logits, cross_entropy,
 from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
 from torch.utils.data import DataLoader
 
-from umbel.frameworks.torch.dp_sgd import clipping, factors
+from umbel.frameworks.torch.dp_sgd import clipped_gradients, factors
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
 
 from .scripts import DATA, network
@@ -217,21 +217,23 @@ def test_a_huge_gradient_keeps_the_bound(value, norm):
     """The second needs a scale of 7e-46, which float32 would round to twice that."""
     rows = torch.zeros(2, 1, 8)
     rows[0, 0, 0] = value
-    gradients = clipping.ClippedGradients(torch.nn.Linear(8, 8, False), lambda model, x: model(x)[0, 0] * x[0, 0], 1.0)
+    gradients = clipped_gradients.ClippedGradients(
+        torch.nn.Linear(8, 8, False), lambda model, x: model(x)[0, 0] * x[0, 0], 1.0
+    )
     gradients.add(UnitGroup([1, 1], [ExampleStack([0, 1], rows)]), totals := gradients.zeros())
     assert totals[0].norm() == pytest.approx(norm, abs=1e-5)
 
 
 def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
-    sizes, add = [], clipping.ClippedGradients._add_clipped
+    sizes, add = [], clipped_gradients.ClippedGradients._add_clipped
 
     def noting(self, gradients, totals):
         sizes.append(len(gradients[-1]))  # of the last bias
         add(self, gradients, totals)
 
-    monkeypatch.setattr(clipping.ClippedGradients, "_add_clipped", noting)
+    monkeypatch.setattr(clipped_gradients.ClippedGradients, "_add_clipped", noting)
     whole, _ = summed(ROWS, Words)
-    monkeypatch.setattr(clipping, "MAX_ACTIVATIONS", 4000)
+    monkeypatch.setattr(clipped_gradients, "MAX_ACTIVATIONS", 4000)
     np.testing.assert_allclose(summed(ROWS, Words).gradient_sum, whole, atol=2e-5)
     whole_size, *part_sizes = sizes
     assert whole_size == sum(part_sizes) == len(ROWS)
@@ -240,7 +242,7 @@ def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
 
 @pytest.mark.parametrize("at_once", [2, 256])
 def test_a_person_is_clipped_as_a_whole(at_once, monkeypatch):
-    monkeypatch.setattr(clipping, "MAX_UNITS", at_once)
+    monkeypatch.setattr(clipped_gradients, "MAX_UNITS", at_once)
     rows = [(*row, name) for row, name in zip(ROWS, "abacbaad", strict=True)]
     whole, module = summed(rows, persons=lambda dataset: [person for _, _, person in dataset])
     by_person = [list(DataLoader([(x, y, person) for x, y, person in rows if person == name])) for name in "abcd"]

@@ -17,7 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
-from umbel.frameworks.torch.dp_sgd import gradients, probe, training
+from umbel.frameworks.torch.dp_sgd import per_example_hooks, probe, training
 from umbel.privacy import torch_noise
 from umbel.privacy.rdp_accountant import ORDERS, Allowance, _conversion_term
 
@@ -170,7 +170,7 @@ def by_hand(model, batches, loss=mean, optimizer=sgd, before_step=None, mu=0.0, 
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_script_equals_dp_sgd_by_hand(case, monkeypatch):
-    monkeypatch.setattr(gradients, "ROWS_AT_ONCE", 5)
+    monkeypatch.setattr(per_example_hooks, "ROWS_AT_ONCE", 5)
     given, seen = dict(CASES[case]), []
     factory, data, local = given.pop("model", network), given.pop("data", DATA), given.pop("local", ())
 
@@ -204,18 +204,18 @@ def counting(data, batch_size, size=1, **loading):
 
 
 def test_a_large_batch_is_built_in_parts_and_neighbors_differ_by_the_clip(monkeypatch):
-    sizes, sampler = [], gradients.SAMPLERS[nn.Linear]
+    sizes, sampler = [], per_example_hooks.SAMPLERS[nn.Linear]
 
     def record_size(layer, activations, backprops):
         sizes.append(len(backprops))
         return sampler(layer, activations, backprops)
 
-    monkeypatch.setitem(gradients.SAMPLERS, nn.Linear, record_size)
+    monkeypatch.setitem(per_example_hooks.SAMPLERS, nn.Linear, record_size)
     rows = torch.randn(100, 4, generator=torch.Generator().manual_seed(0))
     rows[70] *= 1000
     whole, without = (counting(data, 100, 4).fit()["weight"] for data in (rows, torch.cat([rows[:70], rows[71:]])))
     assert np.linalg.norm(whole - without) == pytest.approx(1, abs=1e-4)
-    assert max(sizes) == gradients.ROWS_AT_ONCE
+    assert max(sizes) == per_example_hooks.ROWS_AT_ONCE
 
 
 def test_each_example_is_in_each_batch_by_chance_even_if_that_is_empty():

@@ -17,9 +17,9 @@ from umbel.client.work.running_task import RunningTask
 from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
 from umbel.job import parse, resolve
-from umbel.privacy.attempts import FILE, StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.rdp_accountant import BudgetPlan, gaussian_epsilon
+from umbel.privacy.stored_budget import FILE, StoredBudget
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev

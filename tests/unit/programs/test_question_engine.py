@@ -18,7 +18,7 @@ from umbel.programs.replies import Replies
 from umbel.rounds import events as ev
 from umbel.sdk.questions import Refusal
 from umbel.server.handlers.sessions import Sessions
-from umbel.server.programs.driver import QuestionDriver
+from umbel.server.programs.question_driver import QuestionDriver
 from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
 

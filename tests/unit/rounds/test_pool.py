@@ -10,7 +10,7 @@ from typing import Any
 from unit.rounds.play import Play, job, last, of
 
 from umbel.rounds import actions as do
-from umbel.rounds.members.pool import Pace, PoolMembership
+from umbel.rounds.members.pool_membership import Pace, PoolMembership
 
 
 def play(updates: int = 3, waiting: int = 1000, rest: float = 0.0, **rounds: Any) -> Play:

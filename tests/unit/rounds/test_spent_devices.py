@@ -10,7 +10,7 @@ from unit.rounds.test_pool import SMALL, phones, sent_away
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds.members.pool import PoolMembership
+from umbel.rounds.members.pool_membership import PoolMembership
 
 NOISE = {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1, "maxParticipations": 2}
 

@@ -12,8 +12,8 @@ from unit.rounds.play import make_outcomes
 
 import umbel
 from umbel.job import parse, resolve
+from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import warnings_of
 from umbel_operator.cli.results import job_screen
 

@@ -15,7 +15,7 @@ import umbel
 from umbel.aggregation.release import Reducer
 from umbel.secure_aggregation import census
 from umbel.secure_aggregation.census import Tally
-from umbel.secure_aggregation.silo import PendingMetrics
+from umbel.secure_aggregation.masking_silo import PendingMetrics
 from umbel.wire import umbel_pb2 as pb
 
 from .test_lying_server import MODEL, PINS, SILOS, Silo, all_keys

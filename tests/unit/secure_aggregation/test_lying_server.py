@@ -21,8 +21,8 @@ from umbel.job import parse, resolve
 from umbel.privacy import endorsement
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.secure_aggregation.identity import Identity, Objection
-from umbel.secure_aggregation.journal import UnmaskingJournal
-from umbel.secure_aggregation.silo import UPDATES, MaskingSilo
+from umbel.secure_aggregation.masking_silo import UPDATES, MaskingSilo
+from umbel.secure_aggregation.unmasking_journal import UnmaskingJournal
 from umbel.server import messages
 from umbel.tensors.layout import Layout
 from umbel.wire import pki

@@ -13,9 +13,9 @@ from reference.deployment import Crash
 from reference.masked import MaskedDeployment
 
 from umbel.rounds import events as ev
-from umbel.secure_aggregation.journal import UnmaskingJournal
+from umbel.secure_aggregation.masking_silo import UPDATES
 from umbel.secure_aggregation.server_sum import SumStage
-from umbel.secure_aggregation.silo import UPDATES
+from umbel.secure_aggregation.unmasking_journal import UnmaskingJournal
 from umbel.wire import umbel_pb2 as pb
 
 STEPS = ("begin", "all_keys", "your_shares", "survivors", "signatures")

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.server.storage.checkpoint import CheckpointStore, LoadedCheckpoint
+from umbel.server.storage.checkpoint_store import CheckpointStore, LoadedCheckpoint
 from umbel.tensors.layout import Layout
 
 UID, EPOCH = "uid-1", 3

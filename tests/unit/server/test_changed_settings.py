@@ -17,7 +17,7 @@ from umbel.job import FederatedJob, resolve
 from umbel.runner.directory import RunDirectory
 from umbel.runner.extending import extend
 from umbel.server.starting_state import starting_state
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.tensors.layout import Layout
 
 LAYOUT = Layout.of({"body": np.zeros(2), "head": np.zeros(1)}, ())

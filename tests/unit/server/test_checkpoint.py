@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from safetensors.numpy import load_file
 
-from umbel.server.storage.checkpoint import CheckpointError
+from umbel.server.storage.checkpoint_store import CheckpointError
 
 from . import disk
 
@@ -357,8 +357,8 @@ def test_a_format_of_a_newer_version_is_refused_not_skipped(tmp_path: Path, monk
     store = disk.store(tmp_path)
     disk.save(store, 1)
     with monkeypatch.context() as patch:
-        patch.setattr("umbel.server.storage.checkpoint.FORMAT", 3)
-        patch.setattr("umbel.server.storage.checkpoint.LARGE_BYTES", 0)
+        patch.setattr("umbel.server.storage.checkpoint_store.FORMAT", 3)
+        patch.setattr("umbel.server.storage.checkpoint_store.LARGE_BYTES", 0)
         disk.save(store, 2)
     with pytest.raises(CheckpointError, match="newer version") as raised:
         disk.store(tmp_path).load()
@@ -398,7 +398,7 @@ def test_leftovers_of_a_crash_are_removed_at_start(tmp_path: Path) -> None:
 
 
 def test_large_arrays_are_checked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("umbel.server.storage.checkpoint.LARGE_BYTES", 0)
+    monkeypatch.setattr("umbel.server.storage.checkpoint_store.LARGE_BYTES", 0)
     store = disk.store(tmp_path)
     disk.save(store, 1)
     disk.save(store, 2)

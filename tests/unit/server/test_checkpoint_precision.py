@@ -14,7 +14,7 @@ from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.server.starting_state import starting_state
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import Layout
 

@@ -15,7 +15,7 @@ from umbel.job import JobError
 from umbel.manifest.changes import TERM_BOUNDS
 from umbel.rounds import actions as do
 from umbel.rounds.events import UNSET
-from umbel.server.control import OperatorControl
+from umbel.server.operator_control import OperatorControl
 from umbel.server.telemetry.logs import Log
 
 

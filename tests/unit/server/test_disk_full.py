@@ -13,7 +13,7 @@ from . import disk
 LIMITED = """
 import resource, sys
 from pathlib import Path
-from umbel.server.storage.checkpoint import CheckpointError
+from umbel.server.storage.checkpoint_store import CheckpointError
 from unit.server import disk
 
 store = disk.store(Path(sys.argv[1]))

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 import umbel
+from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.stopping import EarlyStopping
 from umbel.server.storage import earlier_job
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.tensors.layout import Layout
 
 

@@ -11,7 +11,7 @@ import pytest
 from umbel.common import exit_codes, files
 from umbel.server import app
 from umbel.server.options import Options
-from umbel.server.storage.lock import StateLock
+from umbel.server.storage.state_lock import StateLock
 
 
 @pytest.mark.parametrize("fault", [errno.ENOSPC, errno.EIO, errno.ESTALE])

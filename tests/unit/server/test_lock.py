@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from umbel.server.storage.lock import StateLock, StateLocked
+from umbel.server.storage.state_lock import StateLock, StateLocked
 
 HOLDER = """
 import sys
 from pathlib import Path
-from umbel.server.storage.lock import StateLock, StateLocked
+from umbel.server.storage.state_lock import StateLock, StateLocked
 try:
     lock = StateLock(Path(sys.argv[1]))
 except StateLocked as error:

@@ -13,7 +13,7 @@ import pytest
 from needs import linux_only
 
 from umbel.server.storage.history import History
-from umbel.server.storage.lock import StateLock
+from umbel.server.storage.state_lock import StateLock
 
 from . import disk
 

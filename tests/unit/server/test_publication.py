@@ -13,7 +13,7 @@ from umbel.aggregation.release import Floors, Rounding
 from umbel.core.questions.engine import ProgramProgress, QuestionEngine
 from umbel.server.programs.preparation import PreparationDriver
 from umbel.server.released_rounds import ROUNDS_KEPT
-from umbel.server.storage.checkpoint import CheckpointInfo
+from umbel.server.storage.checkpoint_store import CheckpointInfo
 
 from .things import SILOS, Stage, job, record, traffic, view
 

@@ -10,7 +10,7 @@ import numpy as np
 import xxhash
 
 from umbel.manifest.fields.config import Settings
-from umbel.server.handlers.service import FederationService
+from umbel.server.handlers.federation_service import FederationService
 from umbel.server.handlers.sessions import Sessions
 from umbel.server.handlers.uploads import Uploads
 from umbel.server.telemetry.traffic import Traffic

@@ -14,7 +14,7 @@ from umbel.job import parse, resolve
 from umbel.server.job_server import _global_model
 from umbel.server.starting_state import starting_state
 from umbel.server.storage import tensors
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.sizing.advice import ServerTooSmall
 from umbel.tensors.layout import Layout
 

@@ -11,7 +11,7 @@ import pytest
 from safetensors.numpy import load_file
 from scipy import stats
 
-from umbel.aggregation.round import RoundAggregation
+from umbel.aggregation.round_aggregation import RoundAggregation
 from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import create
 from umbel.job import JobError, Strategy, resolve

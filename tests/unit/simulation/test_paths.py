@@ -12,7 +12,7 @@ from umbel.client.loader import imports_from, load
 from umbel.core.task_batch import JoinedJob, TaskBatch
 from umbel.job import Silo, Strategy
 from umbel.sdk.api import Client
-from umbel.simulation.batched import BatchedClients
+from umbel.simulation.batched_clients import BatchedClients
 from umbel.simulation.executors.executor import clients_of
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import prepare

@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.grid import snapped
-from umbel.analytics.persons import PERSONS, ROWS, Headcount
+from umbel.analytics.headcount import PERSONS, ROWS, Headcount
 from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Describe

@@ -8,9 +8,9 @@ how columns are coded can always be avoided by coding them differently.
 
 So these checks look at what a reader could compute. A mean or a regression publishes weighted sums of an outcome, and a
 reader can combine these sums freely. `umbel.analytics.leverage` finds out whether some combination covers only a few
-rows. `outcomes` applies that to one fitted model, and `union` to all that the steps of a job declare in `publications`.
-`steps` is the part of that which silos of earlier releases can answer. `derived` applies it to columns with a common
-source. `questions` and `row_weights` are what the silos compute for these checks.
+rows. `outcome_check` applies that to one fitted model, and `union` to all that the steps of a job declare in
+`publications`. `steps` is the part of that which silos of earlier releases can answer. `derived` applies it to columns
+with a common source. `questions` and `row_weights` are what the silos compute for these checks.
 `recodings` tells `union` which columns have the same values in another coding.
 `rare_parts` looks inside expressions.
 

@@ -4,7 +4,7 @@ A published survival tells a reader how many events have happened so far, and a 
 were censored. So each published time cuts the events, or the censored rows, into an earlier and a later part. A time
 is published only if none of the parts between all cuts is small. The common times of the table under the figure are
 tried first, then the latest step of each curve, then steps that all curves can take together, and last all others.
-The cuts of a job's earlier curves count too: see `overlap`.
+The cuts of a job's earlier curves count too: see `joint_cuts`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.exact.overlap import JointCuts
+from umbel.analytics.exact.joint_cuts import JointCuts
 from umbel.analytics.models.curves import (
     CENSORED,
     EVENT,

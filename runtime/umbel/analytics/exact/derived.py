@@ -20,8 +20,8 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.describe.comparison import compare_groups
-from umbel.analytics.exact.cells import StepCells, fits_cell_means
 from umbel.analytics.exact.curves import shows_events
+from umbel.analytics.exact.step_cells import StepCells, fits_cell_means
 from umbel.analytics.leverage import span
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats

@@ -12,8 +12,8 @@ import numpy as np
 from umbel.analytics.basis import summarize_basis
 from umbel.analytics.exact.checking import checking
 from umbel.analytics.exact.curves import OtherCurves, curves_of
-from umbel.analytics.exact.outcomes import OutcomeCheck
-from umbel.analytics.exact.overlap import JointCuts, joint_cuts, published_times
+from umbel.analytics.exact.joint_cuts import JointCuts, joint_cuts, published_times
+from umbel.analytics.exact.outcome_check import OutcomeCheck
 from umbel.analytics.models.curves import TimeGrid
 from umbel.analytics.models.fit import measure_fit
 from umbel.analytics.models.glm import center_of, check_response, fit_glm

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from scipy.special import chdtrc
 
-from umbel.analytics.exact.cells import StepCells
+from umbel.analytics.exact.step_cells import StepCells
 from umbel.analytics.exact.term_tables import has_small_cells
 from umbel.analytics.grid import snapped
 from umbel.analytics.leverage import span

@@ -1,4 +1,4 @@
-"""The silo's side of `overlap`."""
+"""The silo's side of `joint_cuts`."""
 
 from __future__ import annotations
 

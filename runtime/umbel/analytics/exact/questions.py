@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.exact.cells import StepCells
 from umbel.analytics.exact.derived import ALL_CELLS, PRESENCE, SQUARES, VALUES
 from umbel.analytics.exact.moments import row_sets
+from umbel.analytics.exact.step_cells import StepCells
 from umbel.analytics.leverage import span
 from umbel.analytics.leverage.questions import (
     answer_leverages,

@@ -17,7 +17,7 @@ from umbel.analytics.models.glm_questions import GlmSpec, survey_glm
 from umbel.analytics.models.survival_questions import survey_cox
 from umbel.analytics.rows import Batch, Floats, analysis_of, filter_columns, passes_filter, step_of
 from umbel.analytics.suppression import Mask
-from umbel.analytics.trees.sample import TreeRows
+from umbel.analytics.trees.rows import TreeRows
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import QuestionContext, Refusal, question

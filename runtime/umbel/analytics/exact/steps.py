@@ -14,9 +14,9 @@ from typing import Any
 import numpy as np
 from scipy.linalg import block_diag
 
-from umbel.analytics.exact.cells import StepCells, fits_cell_means
 from umbel.analytics.exact.curves import shows_events
 from umbel.analytics.exact.publications import is_shown
+from umbel.analytics.exact.step_cells import StepCells, fits_cell_means
 from umbel.analytics.leverage import span
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats

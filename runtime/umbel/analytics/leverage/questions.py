@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import numpy as np
 
 from umbel.analytics.leverage import span
-from umbel.analytics.leverage.check import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
+from umbel.analytics.leverage.model_check import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, check_array, step_of

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
+from umbel.analytics.headcount import sum_by_person
 from umbel.analytics.models.design import Design, evaluate_factor
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.survey import ModelSums, drop_incomplete_rows
-from umbel.analytics.persons import sum_by_person
 from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
 from umbel.manifest.formula import parse_factor, parse_formula

@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.analytics.headcount import PERSONS, Headcount
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.variation import ROWS_PER_PARAMETER, TermVariation, check_variation
-from umbel.analytics.persons import PERSONS, Headcount
 from umbel.analytics.rows import Batch, Floats
 from umbel.analytics.suppression import small
 from umbel.manifest.thresholds import rules_on_sum, silo_minimum

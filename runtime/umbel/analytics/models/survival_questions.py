@@ -8,17 +8,17 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from umbel.analytics.grid import snapped
+from umbel.analytics.headcount import PERSONS, Headcount
 from umbel.analytics.models import efron
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, drop_incomplete_rows
-from umbel.analytics.persons import PERSONS, Headcount
 from umbel.analytics.rows import Batch, Floats, check_array, select_batches, step_of
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.manifest.thresholds import is_rounded, silo_minimum
 from umbel.sdk.concordance import count_pairs
 from umbel.sdk.questions import QuestionContext, Refusal, question
-from umbel.tables.persons import PERSON
+from umbel.tables.person_numbers import PERSON
 from umbel.tables.table import table_of
 
 MAX_INTERVALS = 4096

@@ -9,9 +9,9 @@ from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
 from umbel.analytics.report.effects import write_effect
 from umbel.analytics.report.figures import LINE, effect_axis
 from umbel.analytics.report.model_tables import RATIOS, weighting
+from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.report.rounded_cells import Cell, describe_rounding
 from umbel.analytics.report.survival_tables import HAZARD_RATIO
-from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_is
 from umbel.report.charts import RIGHT, WIDE
 

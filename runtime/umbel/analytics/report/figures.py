@@ -9,7 +9,7 @@ from itertools import pairwise
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.effects import write_effect
 from umbel.analytics.report.model_tables import MAX_FEATURES
-from umbel.analytics.report.terms import ModelTerms, NamePart, label_part
+from umbel.analytics.report.model_terms import ModelTerms, NamePart, label_part
 from umbel.analytics.report.wording import FROM_ROUNDED, HIDDEN, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from umbel.analytics.report.digits import lower_bound, max_distance, place_of, upper_bound, write_number
 from umbel.analytics.report.model_tables import coefficient_table, joint_tests, p_of_test, weighting
+from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
-from umbel.analytics.report.terms import ModelTerms
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, p_is
 
 HAZARD_RATIO = "hazard ratio"

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import ask_why_absent, check_enough
-from umbel.analytics.persons import PERSONS, ROWS
+from umbel.analytics.headcount import PERSONS, ROWS
 from umbel.analytics.rounded.numbers import COUNT_STEP, round_to_five, rounded_counts
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import ProgramContext, Silos

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.grid import round_step
+from umbel.analytics.headcount import PERSONS
 from umbel.analytics.models.curves import (
     CENSORED,
     EVENT,
@@ -27,7 +28,6 @@ from umbel.analytics.models.curves import (
     tabled_moments,
 )
 from umbel.analytics.models.survival import about_curves, count_by_time, log_rank
-from umbel.analytics.persons import PERSONS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.models import cox
 from umbel.analytics.rounded.numbers import (

@@ -20,7 +20,7 @@ from umbel.analytics.describe.statistics import (
     find_distributions,
 )
 from umbel.analytics.grid import round_step, snapped
-from umbel.analytics.persons import PERSONS, ROWS
+from umbel.analytics.headcount import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.comparison import compare_groups
 from umbel.analytics.rounded.numbers import (

@@ -11,7 +11,7 @@ import numpy as np
 
 from umbel.analytics.describe.questions import MAX_EDGES, AnswerLayout, DescribedRows
 from umbel.analytics.grid import snapped
-from umbel.analytics.persons import PERSONS, Headcount, sum_by_person
+from umbel.analytics.headcount import PERSONS, Headcount, sum_by_person
 from umbel.analytics.rounded.questions import check_rounded, used_rows
 from umbel.analytics.rows import Batch, Floats, check_array
 from umbel.analytics.suppression import Counts

@@ -8,7 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.leverage.check import ModelCheck
+from umbel.analytics.headcount import PERSONS, ROWS
+from umbel.analytics.leverage.model_check import ModelCheck
 from umbel.analytics.models.design import Design, FactorPart
 from umbel.analytics.models.fit import measure_fit
 from umbel.analytics.models.glm import center_of, check_response, fit_glm
@@ -19,7 +20,6 @@ from umbel.analytics.models.survey import choose_parameters, rows_needed
 from umbel.analytics.models.survival import check_events, fit_cox
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.models.variation import check_variation
-from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,

@@ -13,8 +13,8 @@ import numpy as np
 from scipy.special import chdtrc, chdtri, ndtr
 
 from umbel.analytics.grid import snapped
+from umbel.analytics.headcount import PERSONS, ROWS
 from umbel.analytics.models.newton import NORMAL_95
-from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.suppression import Counts, masked, small
 
 COUNT_STEP = 5

@@ -7,18 +7,18 @@ from typing import Any
 
 import numpy as np
 
+from umbel.analytics.headcount import PERSONS, Headcount, sum_by_person
 from umbel.analytics.leverage import span
 from umbel.analytics.leverage.questions import ModelMatrix, check_basis
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import is_complete
-from umbel.analytics.persons import PERSONS, Headcount, sum_by_person
 from umbel.analytics.rows import Batch, Floats, Step, check_array, select_batches, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.manifest.thresholds import is_rounded, silo_minimum
 from umbel.sdk.questions import QuestionContext, Refusal, question
-from umbel.tables.persons import PERSON
+from umbel.tables.person_numbers import PERSON
 from umbel.tables.table import table_of
 
 OUTCOMES = range(3)  # which rows are counted, by their response or event

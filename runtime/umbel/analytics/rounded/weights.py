@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.describe.questions import AnswerLayout, DescribedRows
-from umbel.analytics.persons import sum_by_person
+from umbel.analytics.headcount import sum_by_person
 from umbel.analytics.rounded.numbers import is_dominated, mean_step, round_to_step
 from umbel.analytics.rounded.questions import check_rounded
 from umbel.analytics.rows import Batch, Floats, check_array

@@ -1,4 +1,4 @@
-"""Gradient-boosted trees from summed histograms. `program.boost` asks, and `silo.TreeQuestions` answers.
+"""Gradient-boosted trees from summed histograms. `program.boost` asks, and `questions.TreeQuestions` answers.
 
 Silos send integers only, so the model does not depend on how the rows are split among them.
 """

@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.trees.model import BoostingSetup, Integers, digest_after
-from umbel.analytics.trees.objectives import SCORE_BINS, Objective, chunks, score_counts
-from umbel.analytics.trees.sample import TreeRows
+from umbel.analytics.trees.objective import SCORE_BINS, Objective, chunks, score_counts
+from umbel.analytics.trees.rows import TreeRows
 
 Rows = NDArray[np.intp]
 # One complex addition sums gradient, hessian and count: the count takes the low bits of the imaginary part. With fewer

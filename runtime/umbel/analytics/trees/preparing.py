@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import summarize_basis
-from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, parts_of
+from umbel.analytics.trees.feature_cells import FeatureCells
 from umbel.analytics.trees.model import MAX_BINS, BoostingSetup, Feature
-from umbel.analytics.trees.objectives import Objective
+from umbel.analytics.trees.objective import Objective
 from umbel.manifest.fields.analysis import Analysis, Column, Trees
 from umbel.manifest.thresholds import silo_minimum
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos

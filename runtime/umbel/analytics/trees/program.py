@@ -11,11 +11,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.trees.export import inputs_of, xgboost_json
-from umbel.analytics.trees.growing import Grower
+from umbel.analytics.trees.grower import Grower
 from umbel.analytics.trees.model import BoostingSetup, Integers, Tree, digest_after
-from umbel.analytics.trees.objectives import Objective, auc
+from umbel.analytics.trees.objective import Objective, auc
 from umbel.analytics.trees.preparing import prepare
-from umbel.analytics.trees.silo import UNKNOWN_MODEL
+from umbel.analytics.trees.questions import UNKNOWN_MODEL
 from umbel.manifest.fields.analysis import Analysis, Trees
 from umbel.sdk.questions import ProgramContext, Silos, SilosRefused
 

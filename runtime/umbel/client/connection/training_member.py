@@ -23,7 +23,7 @@ from umbel.client.usercode.user_code import UserCode
 from umbel.client.work.task_runner import TaskRunner
 from umbel.common.patience import patience_seconds
 from umbel.common.protocol_features import BUFFER_VALUES, COLUMNS, COMPARES_CODE, FIXED_WEIGHTS, SITE_WEIGHTS
-from umbel.privacy.participations import CountUnusable
+from umbel.privacy.participation_count import CountUnusable
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
 from umbel.wire import umbel_pb2 as pb

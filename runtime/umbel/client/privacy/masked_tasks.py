@@ -36,9 +36,9 @@ from umbel.errors import CliError, UmbelError
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.secure_aggregation import answers, training
 from umbel.secure_aggregation.identity import Identity, Objection
-from umbel.secure_aggregation.journal import UnmaskingJournal
-from umbel.secure_aggregation.scaling import MISMATCH, ScalingRule
-from umbel.secure_aggregation.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
+from umbel.secure_aggregation.masking_silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
+from umbel.secure_aggregation.scaling_rule import MISMATCH, ScalingRule
+from umbel.secure_aggregation.unmasking_journal import UnmaskingJournal
 from umbel.secure_aggregation.update_words import UnfitUpdate
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials

@@ -12,7 +12,7 @@ from pathlib import Path
 from umbel.client.reporting import notices, own_metrics
 from umbel.common import files
 from umbel.common.baselines import ALONE, DATA, INITIAL, BaselineMetrics, describe_training, select_baselines
-from umbel.core.silo_results import describe_evaluation
+from umbel.core.evaluation_sums import describe_evaluation
 from umbel.manifest.merging import ROLE_KEY
 from umbel.privacy.terms import PrivacyFile
 from umbel.provenance.data_digest import DataDigest

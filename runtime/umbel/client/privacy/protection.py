@@ -31,10 +31,10 @@ from umbel.common.protocol_features import (
 )
 from umbel.common.script_command import STAND_IN
 from umbel.errors import UmbelError
-from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
-from umbel.privacy.participations import ParticipationCount, TaskId
+from umbel.privacy.participation_count import ParticipationCount, TaskId
 from umbel.privacy.sent_evaluation import SentEvaluation
+from umbel.privacy.stored_budget import StoredBudget
 from umbel.privacy.terms import JobTerms
 from umbel.privacy.upload_note import UploadNote
 from umbel.sdk.data_names import without_result

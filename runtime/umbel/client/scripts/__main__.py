@@ -26,8 +26,8 @@ from umbel.common.processes import lifeline
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
 from umbel.script.client_link import ClientLink
-from umbel.script.evaluating import EvaluatingRun
-from umbel.script.loop import LoopRun
+from umbel.script.evaluating_run import EvaluatingRun
+from umbel.script.loop_run import LoopRun
 from umbel.script.messages import EndedBadly
 from umbel.sdk.api import Unsupported
 
@@ -56,7 +56,7 @@ def main() -> int:
     try:
         with prepared(process):
             if start.place:
-                from umbel.script.ranks import RankLink  # imports torch
+                from umbel.script.rank_link import RankLink  # imports torch
 
                 silo = RankLink(connection, start.place)
             silo.checkpoints = start.checkpoints

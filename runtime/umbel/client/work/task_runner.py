@@ -20,7 +20,7 @@ from umbel.client.connection.current_link import CurrentLink
 from umbel.client.connection.messages import declare
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.privacy.protection import Protection
-from umbel.client.reporting.deadlines import LATE_SECONDS, DeadlineReports
+from umbel.client.reporting.deadline_reports import LATE_SECONDS, DeadlineReports
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.user_code import UserCode
 from umbel.client.work import reuse

@@ -12,7 +12,7 @@ from typing import Any
 
 from umbel.frameworks.flower import node, project, support
 from umbel.frameworks.flower.library import FlowerError, flwr
-from umbel.frameworks.flower.messages import (
+from umbel.frameworks.flower.message_style import (
     EVALUATE,
     GET_PARAMETERS,
     TRAIN,

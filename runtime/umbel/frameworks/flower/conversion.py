@@ -12,7 +12,7 @@ from umbel.errors import described
 from umbel.frameworks.flower import project, support
 from umbel.frameworks.flower.client import federate, is_buffer
 from umbel.frameworks.flower.library import FlowerError
-from umbel.frameworks.flower.messages import EVALUATE, TRAIN, FlowerReply
+from umbel.frameworks.flower.message_style import EVALUATE, TRAIN, FlowerReply
 from umbel.frameworks.flower.own_aggregation import FUNCTIONS, find_metric_caveats
 from umbel.frameworks.flower.plan import ServerAppPlan, extract_plan
 from umbel.manifest import strategies

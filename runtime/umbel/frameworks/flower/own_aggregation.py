@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from umbel.frameworks.flower.library import flwr
-from umbel.frameworks.flower.messages import EVALUATE, LOSS, TRAIN
+from umbel.frameworks.flower.message_style import EVALUATE, LOSS, TRAIN
 from umbel.frameworks.flower.plan import ServerAppPlan
 
 FUNCTIONS = {  # the strategy's attribute in the message API, and in the legacy one

@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 from umbel.frameworks.flower import support
 from umbel.frameworks.flower.library import RUN_ID, FlowerError, flwr
-from umbel.frameworks.flower.messages import (
+from umbel.frameworks.flower.message_style import (
     EVALUATE,
     TRAIN,
     Arrays,

@@ -13,7 +13,7 @@ from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, ref
 from umbel.frameworks.common.arguments import takes_positional
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
 from umbel.frameworks.common.returned import split_model_and_metrics
-from umbel.frameworks.inferred.jax_optimizers import OptaxStates
+from umbel.frameworks.inferred.optax_states import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context, call_of

@@ -17,10 +17,10 @@ from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
 from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.common.returned import metrics_by_name, split_model_and_metrics
 from umbel.frameworks.inferred.keras import keras_batches, keras_schedules, keras_steps, keras_trainable
-from umbel.frameworks.inferred.keras.keras_callbacks import KeptCallbacks
-from umbel.frameworks.inferred.keras.keras_model import ProcessModel
-from umbel.frameworks.inferred.keras.keras_normalization import IN_EVALUATE, normalizations
-from umbel.frameworks.inferred.keras.keras_optimizers import inner, value_of
+from umbel.frameworks.inferred.keras.kept_callbacks import KeptCallbacks
+from umbel.frameworks.inferred.keras.other_optimizers import inner, value_of
+from umbel.frameworks.inferred.keras.pooled_normalization import IN_EVALUATE, normalizations
+from umbel.frameworks.inferred.keras.process_model import ProcessModel
 from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state

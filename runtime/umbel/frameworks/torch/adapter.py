@@ -5,8 +5,8 @@ simulation may share one module with thousands of others. This adapter bridges t
 trains as it would on its own, or else says why it cannot.
 
 So before each call it restores the module (`managed_module`) and the optimizers that the script keeps (`inferred`).
-During the call it adds the strategy's terms to the gradients (`optimizer_steps`), and under DP-SGD it clips them and
-adds noise (`dp_sgd`). The adapters for Lightning and transformers build on this one.
+During the call it applies the strategy's additions to the gradients (`optimizer_steps`), and under DP-SGD it clips them
+and adds noise (`dp_sgd`). The adapters for Lightning and transformers build on this one.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState, ScriptVariables
-from umbel.frameworks.lightning import hooks as lightning_hooks
+from umbel.frameworks.lightning import round_hooks as lightning_hooks
 from umbel.frameworks.torch import inner_optimizer, pretrained
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.empty_module import build_without_weights
@@ -327,7 +327,7 @@ class TorchClient(Adapter, ModelBuilder):
         # `train` may have returned a wrapper, such as peft's, and trained only the wrapper's layers.
         if not copied_back and isinstance(trained, torch.nn.Module) and not stepped_module():
             managed.refuse_new_layers(trained, steps.foreign)
-        # The steps on a copy did not get the strategy's gradient terms.
+        # The steps on a copy did not get the strategy's gradient additions.
         if (
             copied_back
             and not stepped_module()

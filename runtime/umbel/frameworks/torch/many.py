@@ -164,7 +164,7 @@ class TorchMany(Client, ModelBuilder):
         parameters: dict[str, Any],
         data: StackedExamples,
         steps: Iterator[Any],
-        terms: Proximal,
+        proximal: Proximal,
         ctx: Context | Cohort,
     ) -> None:
         """Trains all models in place by SGD. The first dimension of every tensor is the client.
@@ -186,8 +186,8 @@ class TorchMany(Client, ModelBuilder):
                 if name in frozen:  # torch.func.grad ignores requires_grad
                     continue
                 gradient = gradients[name]
-                if terms.active:
-                    gradient = gradient + torch.as_tensor(terms.gradient(name, parameters[name]))
+                if proximal.active:
+                    gradient = gradient + torch.as_tensor(proximal.gradient(name, parameters[name]))
                 values -= torch.from_numpy(step_sizes).reshape(-1, *[1] * (values.ndim - 1)) * gradient
 
     def _mean_loss(

@@ -1,4 +1,4 @@
-"""Counts the steps of the user's optimizers, and adds the strategy's terms to the gradients before each step.
+"""Counts the steps of the user's optimizers, and applies the strategy's additions to the gradients before each step.
 
 Umbel is never given the optimizer, so it uses torch's global hooks, which run around the step of every optimizer.
 """
@@ -80,7 +80,7 @@ def _on_device(tensors: dict[torch.Tensor, torch.Tensor], parameter: torch.Tenso
 
 
 class OptimizerSteps:
-    """A context that counts the optimizer steps on a module, and adds the strategy's terms to the gradients.
+    """A context that counts the optimizer steps on a module, and applies the strategy's additions to the gradients.
 
     The proximal term is μ·(w − x) (Li et al. 2020, arXiv 1812.06127).
 
@@ -119,9 +119,9 @@ class OptimizerSteps:
         trained = [p for p in self._parameters if p.requires_grad]
         self._anchor = {p: (anchor or {}).get(p, p).detach().clone() for p in trained} if mu else {}
         self._correction = dict(correction or {})
-        self.corrected: set[torch.Tensor] = set()  # those that have got the terms in some step
+        self.corrected: set[torch.Tensor] = set()  # those that have got the additions in some step
         self._undo_after_step = ExitStack()
-        # The optimizer of the last step and its parameters, if that step needed neither terms nor checks.
+        # The optimizer of the last step and its parameters, if that step needed neither additions nor checks.
         self._fast_path: tuple[weakref.ref[torch.optim.Optimizer], list[torch.Tensor]] | None = None
         self._after_last_step: dict[torch.Tensor, torch.Tensor] = {}  # only for ``after_step``
 
@@ -169,7 +169,7 @@ class OptimizerSteps:
                 self._steps_by_optimizer[id(optimized[0])] += 1
                 return None
         self._fast_path = None
-        if _is_nested_step():  # the outer step has been counted, and has got the terms
+        if _is_nested_step():  # the outer step has been counted, and has got the additions
             return None
         self._undo_after_step.close()  # the step before may have raised
         stepped = [p for p in optimized if p in self._parameters]
@@ -196,7 +196,7 @@ class OptimizerSteps:
     def _inject_terms(
         self, optimizer: torch.optim.Optimizer, stepped: list[torch.Tensor], args: Any, kwargs: Any
     ) -> Any:
-        """Adds the terms to the gradients now, or returns the step's arguments with a closure that will add them."""
+        """Applies the additions now, or returns the step's arguments with a closure that will apply them."""
         parameters = [p for p in stepped if p in self._anchor or p in self._correction]
         closure = _find_closure(args, kwargs) if parameters else None
         if closure is None:
@@ -221,7 +221,7 @@ class OptimizerSteps:
         )
 
     def _add_again_if_zeroed(self, parameter: torch.Tensor, gradient: torch.Tensor) -> torch.Tensor:
-        """Adds the terms to a gradient that a step computes itself, unless they are still in the parameter's."""
+        """Applies the additions to a gradient that a step computes itself, unless they are still in the parameter's."""
         if parameter.grad is None or not parameter.grad.any():
             gradient = gradient.clone()
             self._add_to(gradient, parameter, None)
@@ -241,7 +241,7 @@ class OptimizerSteps:
                 self.corrected.add(parameter)
 
     def _needs_dense_gradient(self, optimizer: torch.optim.Optimizer, parameter: torch.Tensor) -> bool:
-        """Whether the terms apply to values that the loss has not touched, and that the optimizer would skip.
+        """Whether the additions apply to values that the loss has not touched, and that the optimizer would skip.
 
         Without its correction, a head for which one silo has no labels would never reach the optimum.
         """
@@ -254,13 +254,13 @@ class OptimizerSteps:
         return parameter.grad.is_sparse and parameter in self._correction and self._plain_rate is not None
 
     def _add_to(self, gradient: torch.Tensor, parameter: torch.Tensor, scale: torch.Tensor | None) -> None:
-        """Adds the terms to one gradient. A fused optimizer will divide the gradient by ``scale``."""
-        terms = [self._mu * self._drift(parameter)] if parameter in self._anchor else []
+        """Applies the additions to one gradient. A fused optimizer will divide the gradient by ``scale``."""
+        additions = [self._mu * self._drift(parameter)] if parameter in self._anchor else []
         if parameter in self._correction:
-            terms.append(_on_device(self._correction, parameter))
-        for term in terms:
-            added = term if scale is None else term * scale.to(term.device)
-            sparse = gradient.is_sparse  # only the rows that were used are trained, and get the term
+            additions.append(_on_device(self._correction, parameter))
+        for addition in additions:
+            added = addition if scale is None else addition * scale.to(addition.device)
+            sparse = gradient.is_sparse  # only the rows that were used are trained, and get the addition
             gradient.add_(added.sparse_mask(gradient.coalesce()) if sparse else added)
 
     def _drift(self, parameter: torch.Tensor) -> torch.Tensor:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from umbel.job import FederatedJob
-from umbel.rounds.members.pool import ARRIVALS, PoolMembership
+from umbel.rounds.members.pool_membership import ARRIVALS, PoolMembership
 from umbel.rounds.members.population import SESSION, draw
 from umbel.rounds.members.presence import Presence
 

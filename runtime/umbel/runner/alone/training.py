@@ -9,20 +9,20 @@ from pathlib import Path
 
 from umbel.client.scripts.client import ScriptClient
 from umbel.common.baselines import BaselineMetrics
-from umbel.core.silo_results import describe_evaluation
+from umbel.core.evaluation_sums import describe_evaluation
 from umbel.core.task_batch import FailedCall, JoinedJob
 from umbel.runner.planning.first_steps import BriefClients
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
 from umbel.sdk.step_counter import TRIAL_STEPS, StepCounter
 from umbel.simulation.baselines import LocalBaseline
-from umbel.simulation.batched import BatchedClients
+from umbel.simulation.batched_clients import BatchedClients
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.executor import clients_of
 from umbel.simulation.executors.machines import Machines
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.scripts import ScriptedSilos
+from umbel.simulation.scripted_silos import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan
 
 Evaluation = tuple[int, Mapping[str, float]]  # the round, and its metrics

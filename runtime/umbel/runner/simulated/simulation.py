@@ -31,7 +31,7 @@ from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
 from umbel.rounds.warnings import SILOS_MISSING
 from umbel.runner import datasets, final_rows
-from umbel.runner.advice import threshold_text
+from umbel.runner.advising_presenter import threshold_text
 from umbel.runner.alone.local import with_simulated_trials
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
@@ -42,7 +42,11 @@ from umbel.runner.reporting import write_report
 from umbel.runner.simulated.origin import start_simulation_origin
 from umbel.runner.simulated.personal_models import PersonalModels
 from umbel.runner.simulated.preparation import prepared
-from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint, stored_tensors
+from umbel.runner.simulated.simulation_checkpoints import (
+    SimulationCheckpoints,
+    rewound_without_checkpoint,
+    stored_tensors,
+)
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.status import Status
 from umbel.sdk.data_names import file_metadata
@@ -50,7 +54,7 @@ from umbel.server.initial_model import InitialModelError
 from umbel.server.storage import tensors
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.server.tracking.follower import Trackers
-from umbel.simulation import scripts
+from umbel.simulation import scripted_silos
 from umbel.simulation.baselines import Baseline, LocalBaseline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
@@ -283,7 +287,7 @@ class _Progress:
         self._best: dict[str, Any] = {}
         self._faults = faults
         self._explained: set[str] = set()  # kinds of departures
-        self.checkpoints = Checkpoints(run, simulator.clients, faults)
+        self.checkpoints = SimulationCheckpoints(run, simulator.clients, faults)
         if self.checkpoints.restore(simulator):
             earlier = records.read(run.history)
             self._best = dict(simulator.best)
@@ -318,7 +322,7 @@ class _Progress:
                     history.write(line)
                     self._take(records.parse(record))
             if isinstance(simulator, Simulator):
-                scripts.finish(simulator, self._faults)
+                scripted_silos.finish(simulator, self._faults)
         except KeyboardInterrupt:
             stopped = True
         finally:

@@ -1,1 +1,1 @@
-"""Answers the members' requests: sessions, downloads and uploads. Begin at `service`."""
+"""Answers the members' requests: sessions, downloads and uploads. Begin at `federation_service`."""

@@ -19,7 +19,7 @@ from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.uploads import TRY_AGAIN, IncomingUpdate, NothingHeld, Upload, Uploads
 from umbel.server.spool.receiving import IncomingFile
 from umbel.server.telemetry.traffic import Traffic
-from umbel.server.worker import SMALL_BYTES, to_the_end
+from umbel.server.worker_thread import SMALL_BYTES, to_the_end
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire import zstd

@@ -15,7 +15,7 @@ from typing import Any
 from umbel.common import files
 from umbel.core.questions.engine import ProgramProgress
 from umbel.sdk.questions import RESULT_FILE
-from umbel.server.storage.lock import StateLocked
+from umbel.server.storage.state_lock import StateLocked
 from umbel.server.telemetry.silo_table import SiloTable
 
 RESULTS = "results"

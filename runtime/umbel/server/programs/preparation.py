@@ -27,8 +27,8 @@ from umbel.server import initial_model
 from umbel.server.handlers.sessions import Channel
 from umbel.server.options import Options
 from umbel.server.ports import Ports
-from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import RESULTS, ProgramFolder
+from umbel.server.programs.question_driver import QuestionDriver
 from umbel.server.programs.question_session import QuestionSession
 from umbel.server.programs.server import ProgramServer
 from umbel.wire import umbel_pb2 as pb

@@ -16,8 +16,8 @@ from umbel.job import Spec
 from umbel.manifest.merging import PREPARATION_KEY
 from umbel.rounds import reasons
 from umbel.sdk.questions import ProgramError, SilosRefused
-from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder
+from umbel.server.programs.question_driver import QuestionDriver
 
 LOAD_SECONDS = 600
 MAX_DEATHS = 3

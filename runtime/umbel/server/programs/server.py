@@ -17,18 +17,18 @@ from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.sdk.questions import RESULT_FILE
 from umbel.secure_aggregation.server_side import aggregation_of
-from umbel.server.control import OperatorControl
 from umbel.server.handlers import handover
 from umbel.server.handlers.sessions import Sessions
+from umbel.server.operator_control import OperatorControl
 from umbel.server.options import Options
 from umbel.server.ports import Ports
-from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder, result_files
 from umbel.server.programs.process import ProgramProcess
+from umbel.server.programs.question_driver import QuestionDriver
+from umbel.server.programs.question_service import QuestionService
 from umbel.server.programs.question_session import QuestionSession
-from umbel.server.programs.service import QuestionService
 from umbel.server.storage import model_uri
-from umbel.server.storage.checkpoint import CheckpointInfo
+from umbel.server.storage.checkpoint_store import CheckpointInfo
 from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics

@@ -10,7 +10,7 @@ import numpy as np
 from umbel.server.handlers.uploads import IncomingUpdate, Token, Upload, Uploads
 from umbel.server.spool.encrypted_file import EncryptedFile
 from umbel.server.spool.folder import SpoolFolder
-from umbel.server.worker import to_the_end
+from umbel.server.worker_thread import to_the_end
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire import zstd

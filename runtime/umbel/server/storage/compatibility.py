@@ -6,7 +6,7 @@ import json
 
 from umbel.job import FederatedJob
 from umbel.manifest.changes import changed_since
-from umbel.server.storage.checkpoint import CheckpointError, LoadedCheckpoint
+from umbel.server.storage.checkpoint_store import CheckpointError, LoadedCheckpoint
 from umbel.tensors.layout import matches
 
 NEW_JOB = "start a new job from the last model with spec.model.initial"

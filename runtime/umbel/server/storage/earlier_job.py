@@ -16,13 +16,13 @@ from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.absences import Absences
+from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.stopping import EarlyStopping
 from umbel.rounds.warnings import UpdateCounts
 from umbel.sdk.data_names import listed
 from umbel.server.storage import tensors
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, LoadedCheckpoint
+from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
 from umbel.tensors.layout import Layout
 

@@ -16,10 +16,10 @@ from umbel.core.round_record import RoundRecord
 from umbel.core.spooled_model import SpooledModel
 from umbel.server.served_model import ServedModel
 from umbel.server.storage.best_model import BestModel
-from umbel.server.storage.checkpoint import FULL, CheckpointError, CheckpointStore
+from umbel.server.storage.checkpoint_store import FULL, CheckpointError, CheckpointStore
 from umbel.server.telemetry.publication import Publication
 from umbel.server.telemetry.traffic import Traffic
-from umbel.server.worker import WorkerThread
+from umbel.server.worker_thread import WorkerThread
 
 SAVE_PAUSES = (0.0, 0.5, 2.0)  # seconds before each try to write the state file
 

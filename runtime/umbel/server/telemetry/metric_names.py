@@ -9,7 +9,7 @@ from typing import Literal
 
 from umbel.aggregation import release
 from umbel.core import round_record
-from umbel.server.storage import checkpoint
+from umbel.server.storage import checkpoint_store
 from umbel.wire import umbel_pb2 as pb
 
 CONSTANT = ("fl_namespace", "fl_job")  # labels of every metric, which name the job
@@ -118,7 +118,9 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_join_requests_total": _counter(
         "Requests to join the job.", buffered=True, outcome=("accepted", "refused", "unidentified")
     ),
-    "fl_checkpoint_failures_total": _counter("Checkpoints or state files not written.", reason=checkpoint.WRITE_FAULTS),
+    "fl_checkpoint_failures_total": _counter(
+        "Checkpoints or state files not written.", reason=checkpoint_store.WRITE_FAULTS
+    ),
     "fl_grpc_requests_total": _counter("Calls from clients.", buffered=True, method=METHODS, code=CODES),
     "fl_round_duration_seconds": _histogram("Time from the opening of a round until its release."),
     "fl_round_phase_duration_seconds": _histogram("Time spent in each phase of a round.", phase=round_record.PHASES),

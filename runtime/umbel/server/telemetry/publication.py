@@ -22,7 +22,7 @@ from umbel.rounds.reasons import RELEASING, UNMASKING
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
 from umbel.server.released_rounds import ReleasedRounds, without_silos
-from umbel.server.storage.checkpoint import FULL, CheckpointInfo
+from umbel.server.storage.checkpoint_store import FULL, CheckpointInfo
 from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metric_names import PHASES

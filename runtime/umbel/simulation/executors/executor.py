@@ -13,11 +13,11 @@ from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
-from umbel.simulation.batched import BatchedClients
+from umbel.simulation.batched_clients import BatchedClients
 from umbel.simulation.clients import ClientError
 from umbel.simulation.dry_run import dry_run
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.scripts import ScriptedSilos
+from umbel.simulation.scripted_silos import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan
 from umbel.tensors import allocator
 

@@ -7,8 +7,8 @@ from typing import NamedTuple
 import numpy as np
 import pytest
 
-from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, counts_in
+from umbel.analytics.trees.feature_cells import FeatureCells
 from umbel.analytics.trees.model import Feature
 
 NORMAL = np.random.default_rng(0).normal(size=20_000)

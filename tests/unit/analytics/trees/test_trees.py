@@ -16,8 +16,8 @@ from sklearn.datasets import load_breast_cancer, load_diabetes
 from sklearn.metrics import log_loss, roc_auc_score
 
 from umbel.analytics import driver
-from umbel.analytics.trees import growing, learner
-from umbel.analytics.trees.silo import TreeQuestions
+from umbel.analytics.trees import grower, learner
+from umbel.analytics.trees.questions import TreeQuestions
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal
@@ -136,7 +136,7 @@ def test_the_bits_do_not_depend_on_how_the_rows_are_split(silos, monkeypatch, ta
     step = {"target": target, "earlyStopping": {}, "cover": True}
     pooled = train([replace(it, min_cohort=1) for it in silos(parts=1, **step)])
     monkeypatch.setattr(learner, "CHUNK", 50)
-    monkeypatch.setattr(growing, "MAX_ANSWER_VALUES", 1)
+    monkeypatch.setattr(grower, "MAX_ANSWER_VALUES", 1)
     rows = PENGUINS.sort_values("bill_depth_mm")
     split = train(silos(parts=[rows[:20], rows[20:200], rows[200:230], rows[230:]], **step))
     assert split.files == pooled.files

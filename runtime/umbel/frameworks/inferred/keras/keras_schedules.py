@@ -17,14 +17,14 @@ import numpy as np
 
 from umbel.frameworks.common import trainers
 from umbel.frameworks.inferred.keras import keras_batches, keras_trainable
-from umbel.frameworks.inferred.keras.keras_callbacks import (
+from umbel.frameworks.inferred.keras.job_counters import JobCounters, overrides
+from umbel.frameworks.inferred.keras.kept_callbacks import (
     WITHIN_A_ROUND,
     KeptCallbacks,
     is_own,
 )
-from umbel.frameworks.inferred.keras.keras_counters import JobCounters, overrides
-from umbel.frameworks.inferred.keras.keras_optimizers import inner
 from umbel.frameworks.inferred.keras.keras_steps import READ
+from umbel.frameworks.inferred.keras.other_optimizers import inner
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark

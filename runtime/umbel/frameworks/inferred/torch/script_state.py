@@ -21,9 +21,9 @@ import torch
 from umbel.frameworks.inferred.attributes import NUMBERS, Attributes, ObjectMark, changes, mark
 from umbel.frameworks.inferred.carried_values import CarriedValues
 from umbel.frameworks.inferred.script_variables import ScriptScope, attributes_of
-from umbel.frameworks.inferred.torch import declared_objects
+from umbel.frameworks.inferred.torch import declared_values
 from umbel.frameworks.inferred.torch import optimizer_state as saving
-from umbel.frameworks.inferred.torch.declared_objects import DeclaredValues
+from umbel.frameworks.inferred.torch.declared_values import DeclaredValues
 from umbel.frameworks.inferred.unsaved_values import SHARED, noticing, numbers_of
 from umbel.sdk.adapter_state import PREFIX
 from umbel.sdk.api import Unsupported
@@ -49,7 +49,7 @@ class ScriptVariables:
     """The variables around `train`, and the argument ``keep``. All copies of a client share them. Raises TypeError."""
 
     def __init__(self, scope: ScriptScope, keep: Sequence[Any] = ()) -> None:
-        declared_objects.check(keep)
+        declared_values.check(keep)
         self.scope = scope
         self.names = [kept for kept in keep if isinstance(kept, str)]
         self.objects = [kept for kept in keep if not isinstance(kept, str)]

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import Loss, compute_gradients
+from umbel.frameworks.torch.dp_sgd.clipped_gradients import Loss, compute_gradients
 from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, RepeatableMode
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark

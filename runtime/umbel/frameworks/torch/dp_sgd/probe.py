@@ -16,8 +16,8 @@ from torch import Tensor, nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import FixedBatches, LoaderProxy
-from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, PerExampleHooks, RowGradients
-from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.per_example_hooks import BackwardPass, PerExampleHooks, RowGradients
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, RepeatableMode

@@ -15,8 +15,8 @@ from torch import Tensor, nn
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import PoissonBatches
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
-from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, PerExampleHooks
-from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.per_example_hooks import BackwardPass, PerExampleHooks
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.privacy.dp_sgd import DpSgd
@@ -39,25 +39,25 @@ class RoundNoise:
     def __init__(
         self,
         ctx: Context,
-        terms: DpSgd,
+        dp_sgd: DpSgd,
         random_source: RandomSource,
         batches: PoissonBatches | UnitBatches,
         length: tuple[float, int | None],
     ) -> None:
-        self._terms = terms
+        self._dp_sgd = dp_sgd
         self._random_source = random_source
         self._batches = batches
         self._counter = call_of(ctx).counter
         self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
-        self._multiplier = calibrate_noise(batches.rate, max(1, self._planned), terms)
-        self._deviation = self._multiplier * terms.clip
+        self._multiplier = calibrate_noise(batches.rate, max(1, self._planned), dp_sgd)
+        self._deviation = self._multiplier * dp_sgd.clip
         self._done = 0
 
     def __str__(self) -> str:
         return (
             f"DP-SGD: sampling rate {self._batches.rate:.3g} (batches of about {self._batches.expected_size}), "
             f"{self._planned} step{'s' if self._planned != 1 else ''} a round, "
-            f"noise multiplier {self._multiplier:.3g}, clip {self._terms.clip:g}"
+            f"noise multiplier {self._multiplier:.3g}, clip {self._dp_sgd.clip:g}"
         )
 
     def draw_for_step(self, parameters: list[Tensor]) -> list[Tensor]:
@@ -85,7 +85,7 @@ class RoundNoise:
         # Only the deadline may end the round early. A stop that depends on the data would reveal something about it.
         if self._done != self._planned and not self._counter.stopped:
             raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
-        self._terms.noise_multiplier = self._multiplier
+        self._dp_sgd.noise_multiplier = self._multiplier
 
 
 class PrivateTraining:
@@ -93,13 +93,13 @@ class PrivateTraining:
     Each batch is one step, whether or not the optimizer takes one."""
 
     def __init__(
-        self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
+        self, ctx: Context, dp_sgd: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
     ) -> None:
-        self._clip = terms.clip
+        self._clip = dp_sgd.clip
         self._is_mean = is_mean
-        random_source = RandomSource.of(ctx, terms.secret)
+        random_source = RandomSource.of(ctx, dp_sgd.secret)
         self.batches = PoissonBatches(loader, random_source)
-        self._noise = RoundNoise(ctx, terms, random_source, self.batches, length)
+        self._noise = RoundNoise(ctx, dp_sgd, random_source, self.batches, length)
         self._parameters: list[Tensor] = []
         self._counts = GradientCounts()
         self._round = ctx.round
@@ -149,10 +149,10 @@ class PrivateTraining:
             parameter.grad += total / self.batches.expected_size if self._is_mean else total
 
 
-def calibrate_noise(rate: float, steps: int, terms: DpSgd) -> float:
+def calibrate_noise(rate: float, steps: int, dp_sgd: DpSgd) -> float:
     """Returns the least noise multiplier that keeps the job's own budget, and what a ledger was debited for it."""
-    job_limit, *ledger_limits = terms.limits
-    for_job = terms.tight(rate, steps) if terms.tight else min_noise_multiplier(rate, steps, job_limit)
+    job_limit, *ledger_limits = dp_sgd.limits
+    for_job = dp_sgd.tight(rate, steps) if dp_sgd.tight else min_noise_multiplier(rate, steps, job_limit)
     return max([for_job, *(min_noise_multiplier(rate, steps, limit) for limit in ledger_limits)])
 
 

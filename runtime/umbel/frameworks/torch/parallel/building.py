@@ -10,7 +10,7 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 
 from umbel.frameworks.torch.empty_module import named_attributes, non_parameter_tensors
-from umbel.frameworks.torch.parallel.group import RankGroup
+from umbel.frameworks.torch.parallel.rank_group import RankGroup
 from umbel.sdk.api import Unsupported
 
 

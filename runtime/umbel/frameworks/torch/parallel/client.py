@@ -34,7 +34,7 @@ from umbel.sdk.reported_metrics import NotANumber, as_float
 from umbel.sdk.seeding import seed_globals
 
 if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
-    from umbel.frameworks.torch.parallel.group import RankGroup
+    from umbel.frameworks.torch.parallel.rank_group import RankGroup
 
 Parallel: TypeAlias = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
 
@@ -121,7 +121,7 @@ class ParallelClient(TorchClient, LedClient):
         self._connect(ctx).broadcast(None, source=0)
 
     def _connect(self, ctx: Context) -> RankGroup:
-        from umbel.frameworks.torch.parallel.group import RankGroup
+        from umbel.frameworks.torch.parallel.rank_group import RankGroup
 
         self._group = self._group or RankGroup(ctx)
         return self._group
@@ -186,7 +186,7 @@ class ParallelClient(TorchClient, LedClient):
 
     def _distribute(self, ctx: Context, group: RankGroup) -> None:
         from umbel.frameworks.torch.parallel import building
-        from umbel.frameworks.torch.parallel.module import DistributedModule
+        from umbel.frameworks.torch.parallel.distributed_module import DistributedModule
 
         factory = partial(self._new_module, ctx)
         if ctx.rank != 0:
@@ -229,7 +229,7 @@ class ParallelClient(TorchClient, LedClient):
 
 
 def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
-    """Describes a call to the other ranks. Of the model and of the algorithm's terms, it has only the names."""
+    """Describes a call to the other ranks. Of the model and of the algorithm's additions, it has only the names."""
     additions = call_of(ctx).gradient_additions
     settings = {name: float(value) for name, value in ctx.strategy_parameters.items()}
     names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (additions.anchor, additions.correction)]

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 
 from umbel.tables.columns import tidy
+from umbel.tables.converter import MISSING_KEYS, Values, distinct_cells
 from umbel.tables.errors import TableError
 from umbel.tables.source import Cells
-from umbel.tables.values import MISSING_KEYS, Values, distinct_cells
 
 PERSON = ""  # the key of the persons' numbers in a batch; no declared column can have this name
 

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import torch
 import torch.distributed as dist
 
-from umbel.frameworks.torch.parallel.group import listen_on_loopback
+from umbel.frameworks.torch.parallel.rank_group import listen_on_loopback
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Answer, LoopReached, Nothing, RankPlace, Trained, Validated

@@ -12,7 +12,7 @@ from typing import Any
 
 import keras
 
-from umbel.frameworks.inferred.keras.keras_callbacks import (
+from umbel.frameworks.inferred.keras.kept_callbacks import (
     KeptCallbacks,
     begins_again,
     is_progress_bar,

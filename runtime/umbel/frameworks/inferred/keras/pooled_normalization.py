@@ -15,7 +15,7 @@ from typing import Any
 import keras
 import numpy as np
 
-from umbel.frameworks.inferred.keras.keras_optimizers import value_of
+from umbel.frameworks.inferred.keras.other_optimizers import value_of
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import matches

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.leverage.check import ABOVE, BELOW, POOLED, ModelCheck
+from umbel.analytics.leverage.model_check import ABOVE, BELOW, POOLED, ModelCheck
 from umbel.analytics.rows import Floats
 from umbel.sdk.questions import ProgramError
 

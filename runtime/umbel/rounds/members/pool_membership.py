@@ -6,7 +6,7 @@ others are told when to come back (reservoir sampling). So rounds do not favour 
 
 Under maxParticipations, a device says how many tasks it has left when it joins. One that has none is *spent*, and is
 not selected. That only avoids declined tasks: the bound itself is kept by the device, in
-`umbel.privacy.participations`.
+`umbel.privacy.participation_count`.
 
 Nothing is kept about a device once it has left, except until the next round opens if it has left during the last one.
 """

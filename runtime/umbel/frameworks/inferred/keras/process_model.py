@@ -6,7 +6,7 @@ from copy import deepcopy
 from typing import Any
 
 from umbel.frameworks.inferred.keras import keras_trainable
-from umbel.frameworks.inferred.keras.keras_optimizers import OtherOptimizers, value_of
+from umbel.frameworks.inferred.keras.other_optimizers import OtherOptimizers, value_of
 
 
 class ProcessModel:

@@ -19,8 +19,8 @@ from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.attempt import NO_MASKS
 from umbel.secure_aggregation import update_words
+from umbel.secure_aggregation.masked_model import MaskedModel
 from umbel.secure_aggregation.metric_sum import MetricSum
-from umbel.secure_aggregation.model import MaskedModel
 from umbel.secure_aggregation.server_sum import STEP_SECONDS, ServerSum, SumStage
 from umbel.secure_aggregation.training import MASKED
 from umbel.wire import umbel_pb2 as pb
@@ -203,7 +203,7 @@ class MaskedRounds:
         if updates is None or self._is_unmasking:
             return None
         context = updates.context
-        # A silo that has helped to unmask a sum over this model accepts only that sum's survivors; see `journal`.
+        # A silo that has helped to unmask a sum over this model accepts only its survivors; see `unmasking_journal`.
         for keys in updates.keys.values():
             if not keys.bound:
                 continue

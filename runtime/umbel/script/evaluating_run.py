@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from umbel.script.errors import ScriptError
-from umbel.script.loop import SECOND_LOOP, LoopRun, weights_of
+from umbel.script.loop_run import SECOND_LOOP, LoopRun, weights_of
 from umbel.script.messages import Nothing, Validated
 from umbel.script.run import Epoch, Stage
 from umbel.sdk.loaders import length_of

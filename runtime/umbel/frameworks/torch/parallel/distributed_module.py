@@ -11,7 +11,7 @@ from torch.distributed.fsdp import FSDPModule, FullyShardedDataParallel
 from torch.distributed.tensor import DTensor
 
 from umbel.frameworks.torch.managed_module import ManagedModule
-from umbel.frameworks.torch.parallel.group import RankGroup
+from umbel.frameworks.torch.parallel.rank_group import RankGroup
 from umbel.frameworks.torch.tensors import SHARDED, as_received, as_sent, unwrapped_state_dict
 from umbel.sdk.api import ReturnError, Unsupported
 

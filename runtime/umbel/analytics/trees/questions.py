@@ -12,8 +12,8 @@ from umbel.analytics.rows import step_of
 from umbel.analytics.trees.cells import counts_in, parts_of
 from umbel.analytics.trees.learner import Learner
 from umbel.analytics.trees.model import MAX_BINS, BoostingSetup, Integers, digest_after
-from umbel.analytics.trees.objectives import Objective
-from umbel.analytics.trees.sample import TreeRows
+from umbel.analytics.trees.objective import Objective
+from umbel.analytics.trees.rows import TreeRows
 from umbel.manifest.fields.analysis import Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
 from umbel.tables.settings import TableSettings

@@ -21,7 +21,7 @@ from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context, call_of
 
 if TYPE_CHECKING:
-    from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
+    from umbel.frameworks.torch.dp_sgd.declared_training import DeclaredTraining
 
 
 def federate_loss(
@@ -131,7 +131,7 @@ class LossClient(TorchClient):
     def _new_training(self, ctx: Context) -> DeclaredTraining:
         self._check_privacy_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
-        from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
+        from umbel.frameworks.torch.dp_sgd.declared_training import DeclaredTraining
 
         module = self._managed_module(ctx).restore(self._client_token)
         if not module.training:  # it was loaded that way; parts that the factory has put into evaluation mode stay so

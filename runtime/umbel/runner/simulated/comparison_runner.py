@@ -21,7 +21,7 @@ from umbel.runner.simulated.compare_jobs import PreparedJob, evaluators_of
 from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.simulation.clients import ClientError
-from umbel.simulation.scripts import refuse_settings
+from umbel.simulation.scripted_silos import refuse_settings
 from umbel.simulation.settings import SimulationPlan
 from umbel.simulation.sites import MOST_SILOS
 

@@ -12,9 +12,9 @@ from torch import nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import SPARE_UNITS, ClippedGradients, Loss, choose_microbatch_size
+from umbel.frameworks.torch.dp_sgd.clipped_gradients import SPARE_UNITS, ClippedGradients, Loss, choose_microbatch_size
 from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
-from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
 from umbel.frameworks.torch.dp_sgd.training import RoundNoise
@@ -38,8 +38,8 @@ class DeclaredTraining:
         length: tuple[float, int | None],
         loss: Loss,
     ) -> None:
-        terms = call_of(ctx).dp_sgd
-        random_source = RandomSource.of(ctx, terms is not None and terms.secret)
+        dp_sgd = call_of(ctx).dp_sgd
+        random_source = RandomSource.of(ctx, dp_sgd is not None and dp_sgd.secret)
         self._spare_units = SPARE_UNITS if random_source.secret else 0
         self.batches = UnitBatches(
             loader,
@@ -47,10 +47,10 @@ class DeclaredTraining:
             random_source,
             lambda first: choose_microbatch_size(module, first, bool(persons), self._spare_units),
         )
-        if terms is not None and persons is None:
+        if dp_sgd is not None and persons is None:
             refuse_repeated_rows(loader.dataset, indices_of(loader))
-        self.noise = None if terms is None else RoundNoise(ctx, terms, random_source, self.batches, length)
-        self._clip = math.inf if terms is None else terms.clip
+        self.noise = None if dp_sgd is None else RoundNoise(ctx, dp_sgd, random_source, self.batches, length)
+        self._clip = math.inf if dp_sgd is None else dp_sgd.clip
         self._gradients = ClippedGradients(module, loss, self._clip, spare_units=self._spare_units)
         self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
         self._module = module

@@ -26,9 +26,9 @@ from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.secure_aggregation import census, masks
 from umbel.secure_aggregation.carries import LongNumbers
 from umbel.secure_aggregation.identity import Identity, Objection
-from umbel.secure_aggregation.journal import JournalEntry, UnmaskingJournal
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.silo_sum import SiloSum
+from umbel.secure_aggregation.unmasking_journal import JournalEntry, UnmaskingJournal
 from umbel.wire import umbel_pb2 as pb
 
 CHUNK_BYTES = 60_000  # of masked metrics in one message; HTTP takes 64 KiB

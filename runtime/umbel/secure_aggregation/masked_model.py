@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.fixed_point import Words
-from umbel.aggregation.round import AdmittedUpdate
+from umbel.aggregation.round_aggregation import AdmittedUpdate
 from umbel.aggregation.strategy import Admission, RoundStart, UpdateFacts, weighted
 from umbel.core.global_model import Accepted, GlobalModel
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from umbel.client.reporting.explanations import refused, too_few_for_results
 from umbel.common.baselines import ALONE, INITIAL, BaselineMetrics, select_baselines
 from umbel.core.coordinator import Coordinator
+from umbel.core.evaluation_sums import describe_evaluation
 from umbel.core.global_model import Arrival, GlobalModel
-from umbel.core.silo_results import describe_evaluation
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, Measurement
 from umbel.core.training_notes import NO_NOTES
@@ -18,8 +18,8 @@ from umbel.rounds.members.population import SESSION
 from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING, SiloTable
 from umbel.simulation.clients import SCRIPT_ENDED, Clients
-from umbel.simulation.network import ReceivedReplies, VirtualNetwork
 from umbel.simulation.pending_tasks import SimulatedTask
+from umbel.simulation.virtual_network import ReceivedReplies, VirtualNetwork
 from umbel.wire import umbel_pb2 as pb
 
 EPOCH = 1

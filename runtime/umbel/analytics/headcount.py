@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from umbel.analytics.rows import Batch, Floats
 from umbel.analytics.suppression import Counts
 from umbel.sdk.questions import QuestionContext
-from umbel.tables.persons import PERSON
+from umbel.tables.person_numbers import PERSON
 from umbel.tables.table import table_of
 
 # The first axis of `Headcount.counts`.
