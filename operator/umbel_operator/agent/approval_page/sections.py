@@ -14,7 +14,7 @@ from typing import Any
 from umbel.common.script_command import ScriptCommand
 from umbel.manifest.fields.analysis import Analysis
 from umbel.privacy.terms import JobTerms
-from umbel_operator.agent.approval_page import overview, protection
+from umbel_operator.agent.approval_page import disclosure, overview
 from umbel_operator.agent.approval_page.parts import Section, Statement
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.backends.container.command_line import opens_network
@@ -49,11 +49,11 @@ def sections(job: JobAtSilo) -> list[Section]:
         Section("The job", [*_job(job)]),
         Section("Which data is read", [*_data(job)]),
         Section(
-            "What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, job.request), *compared]
+            "What leaves this silo, and who sees it", [*disclosure.leaving(job.terms, job.site, job.request), *compared]
         ),
-        Section("Differential privacy", [*protection.guarantee(job.terms, job.spending)]),
+        Section("Differential privacy", [*disclosure.guarantee(job.terms, job.spending)]),
         Section("What is kept, and for how long", [*_kept(job)]),
-        Section("What is not protected", [*protection.limits(job.terms, job.site)]),
+        Section("What is not protected", [*disclosure.limits(job.terms, job.site)]),
         Section("What an approval binds", [*_binding(job)]),
     ]
     return [*described, Section("Words on this page", [*overview.explained(described)])]

@@ -13,7 +13,7 @@ from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.preparation import USUAL_APP
 from umbel.privacy.terms import NoiseTerms
 from umbel.tables.settings import TableSettings
-from umbel_operator.agent.approval_page.protection import leaving
+from umbel_operator.agent.approval_page.disclosure import leaving
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.approvals.series import obstacle

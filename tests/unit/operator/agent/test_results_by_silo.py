@@ -17,7 +17,7 @@ from umbel.common.protocol_features import BY_SILO
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context
 from umbel.wire import umbel_pb2 as pb
-from umbel_operator.agent.approval_page.protection import leaving
+from umbel_operator.agent.approval_page.disclosure import leaving
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.approvals.series import JobSeries

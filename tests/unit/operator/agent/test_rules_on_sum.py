@@ -14,7 +14,7 @@ from umbel.client.connection.member import RefusedError
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.programs.answering_member import agreed_context
 from umbel.wire import umbel_pb2 as pb
-from umbel_operator.agent.approval_page.protection import leaving
+from umbel_operator.agent.approval_page.disclosure import leaving
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.policy import decide
