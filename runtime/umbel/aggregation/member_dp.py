@@ -17,7 +17,16 @@ import numpy as np
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.checks import ROUNDING_MARGIN
-from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, MetricTotal, Reducer, ReleasedMetrics, Releaser
+from umbel.aggregation.release import (
+    BELOW_MIN_COHORT,
+    NOT_FINITE,
+    UNDECLARED,
+    Floors,
+    MetricTotal,
+    Reducer,
+    ReleasedMetrics,
+    Releaser,
+)
 from umbel.aggregation.strategy import Floats, RoundStart
 from umbel.job import FederatedJob
 from umbel.privacy import counts
@@ -155,6 +164,8 @@ class NoisedReleaser(Releaser):
         withheld = {
             reason: count for reason, count in allowed.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
         }
+        if self._protects_members and len(values) < len(estimates):  # only noisy counts have decided that
+            withheld[BELOW_MIN_COHORT] = len(estimates) - len(values)
         return ReleasedMetrics(values, allowed.examples, withheld, noise=deviations)
 
     def _estimate_from_counts(
@@ -171,14 +182,13 @@ class NoisedReleaser(Releaser):
     def _estimate_member_mean(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _NoisyMetric | None:
         """Returns the noisy mean over the members that have the metric; None if too few seem to have it."""
         sigma = self._sigmas[name]
-        total = self._noise.add_to(np.array([float(sums.totals[name])]), sigma, phase, version, name).item()
+        total = self._noise.add_to(np.array([float(sums.offsets[name])]), sigma, phase, version, name).item()
         reporters = self._estimate_reporters(sums, name, phase, version)
         if reporters is None:
             return None
-        # Each of the others has added the middle of the range, which is taken out again.
-        middle = sum(self._ranges[name]) / 2
-        mean = (total - (sums.members - reporters.value) * middle) / reporters.value
-        return _NoisyMetric(mean, math.hypot(sigma, (mean - middle) * reporters.deviation) / reporters.value)
+        offset = total / reporters.value
+        width = math.hypot(sigma, offset * reporters.deviation) / reporters.value
+        return _NoisyMetric(sum(self._ranges[name]) / 2 + offset, width)
 
     def _estimate_reporters(self, sums: _EqualWeights, name: str, phase: str, version: int) -> _NoisyMetric | None:
         """Returns how many members have the metric, from a count with noise; None if they are too few.
@@ -190,10 +200,15 @@ class NoisedReleaser(Releaser):
         sigma = self._sigmas[name] / (COUNT_WEIGHT * (high - low)) if high > low else math.inf
         exact = np.array([float(sums.reporters[name])])
         count = self._noise.add_to(exact, sigma, phase, version, name, "reporters").item()
-        # Usually all members have it, and then a noisy divisor would only make the mean worse.
-        if count >= sums.members - 1 - 4 * sigma:
+        # With this divisor the mean's noise is 0.29 of its range, like that of a blind guess. A smaller one is useless.
+        least_divisor = 3 * sigma
+        is_too_few = count < max(least_divisor, self._floors.min_cohort)
+        some_lack_it = count < sums.members - 4 * sigma - 0.5
+        if is_too_few and some_lack_it:
+            return None
+        if sums.members <= least_divisor:
             return _NoisyMetric(sums.members, 0.0)
-        return _NoisyMetric(count, sigma) if count >= max(3 * sigma, self._floors.min_cohort) else None
+        return _NoisyMetric(max(count, least_divisor), sigma)
 
 
 def _pool_proportions(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
@@ -226,16 +241,19 @@ class _EqualWeights(Reducer):
     """A `Reducer` that also sums each metric with the same weight for every member. One member then moves the sum by
     at most the metric's range, however many examples it has."""
 
-    totals: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
-    reporters: Counter[str] = field(default_factory=Counter)  # the members that have returned each metric
+    # Of the members that have a value: the sum of its distance from the middle of the range, and their number.
+    offsets: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
+    reporters: Counter[str] = field(default_factory=Counter)
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
-        """A pooled metric, such as an AUC, counts with its value on the member's own data."""
-        clipped = {}
+        """A pooled metric, such as an AUC, counts with its value on the member's own data. A NaN is no value."""
+        if examples < 1:
+            return
+        middles = {name: (low + high) / 2 for name, (low, high) in self.ranges.items()}
         for name, (low, high) in self.ranges.items():
-            # A missing value or a NaN counts as the middle, so that no threshold depends on the member's data.
             value = float(values.get(name, math.nan))
-            clipped[name] = (low + high) / 2 if math.isnan(value) else min(max(value, low), high)
-            self.totals[name] += Fraction(clipped[name])
-            self.reporters[name] += name in values
-        super().add(examples, clipped)
+            if not math.isnan(value):
+                self.offsets[name] += Fraction(min(max(value, low), high)) - Fraction(middles[name])
+                self.reporters[name] += 1
+        # The thresholds get the same values from every member, so that none of them depends on a member's data.
+        super().add(examples, middles)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from umbel.aggregation.departures import explain_once
 from umbel.client.reporting import notices
-from umbel.job import FederatedJob
+from umbel.job import FederatedJob, Privacy
 from umbel.rounds import reasons
 from umbel.rounds.saved_state import UNCHANGED, WARNINGS
 from umbel.runner.processes import see
@@ -26,9 +26,12 @@ TOLD_LATER = (reasons.QUORUM_NOT_CONNECTED, reasons.WAITING_FOR_MEMBERS)
 LATER_SECONDS = 20.0
 
 
-def threshold_text(silos: int, examples: int) -> str:
-    least = f"{silos} silos with {examples} examples"
-    return f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+def threshold_text(privacy: Privacy, spare_silos: int = 0) -> str:
+    least = f"{privacy.min_cohort + spare_silos} silos with {privacy.min_examples} examples"
+    text = f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+    if privacy.differential_privacy is not None and privacy.differential_privacy.unit == "Member":
+        return f"{text}, and enough of them to stand out from the noise; check its name, and whether it is NaN"
+    return text
 
 
 class SiloNotices:
@@ -120,7 +123,7 @@ class AdvisingPresenter:
         """Under secure aggregation, a metric is left out of the sum before it is known which silos drop out."""
         privacy = self._privacy
         spare = max(0, invited - (self._quorum or invited)) if privacy.secure_aggregation else 0
-        text = threshold_text(privacy.min_cohort + spare, privacy.min_examples)
+        text = threshold_text(privacy, spare)
         reason = f"minCohort is {privacy.min_cohort}, and {spare} of {invited} may drop out of a secure sum"
         return f"{text}: {reason}" if spare else text
 

@@ -35,15 +35,27 @@ def release(values: list[float | None], seed: int = 0) -> ReleasedMetrics:
     return releaser.release("evaluate", 0, reducer)
 
 
-def test_a_metric_that_half_of_the_members_have_is_their_mean_with_its_deviation() -> None:
-    results = [release([5.5, None] * 60, seed) for seed in range(200)]
+@pytest.mark.parametrize("no_value", [None, math.nan])
+@pytest.mark.parametrize("lacking", [0, 4, 60])
+def test_a_metric_is_the_mean_of_the_members_that_have_it_with_its_deviation(lacking: int, no_value) -> None:
+    results = [release([5.5] * (120 - lacking) + [no_value] * lacking, seed) for seed in range(200)]
     values = np.array([result.values["score"] for result in results])
-    assert values.mean() == pytest.approx(5.5, abs=0.03)
+    assert values.mean() == pytest.approx(5.5, abs=4 * values.std() / math.sqrt(len(values)))
     assert values.std() == pytest.approx(np.mean([result.noise["score"] for result in results]), rel=0.15)
 
 
-def test_a_metric_that_no_member_has_is_not_released() -> None:
-    assert release([None] * 60).values == {}
+@pytest.mark.parametrize("members", [3, 5, 7, 10, 14])
+def test_the_deviation_covers_the_error_also_where_the_count_is_mostly_noise(members: int) -> None:
+    for reporters in (1, members // 2, members):
+        results = [release([6.0] * reporters + [None] * (members - reporters), seed) for seed in range(100)]
+        errors = [(6 - result.values["score"]) / result.noise["score"] for result in results if result.values]
+        assert sum(error > 3 for error in errors) <= 1
+    assert all(result.values for result in results), "a metric that every member has is not withheld"
+
+
+def test_a_metric_that_no_member_has_is_withheld_and_counted() -> None:
+    released = release([None, math.nan] * 30)
+    assert (released.values, released.withheld) == ({}, {"below_min_cohort": 1})
 
 
 def test_the_sum_and_the_count_together_cost_what_the_sum_alone_is_charged(monkeypatch) -> None:

@@ -367,8 +367,7 @@ class _Progress:
         for text in explain_once(record.departures, self._explained):
             self._presenter.note(f"round {record.round}: {text}")
         if record.below_threshold and not self._simulator.clients.plan.baseline:
-            privacy = self._simulator.clients.plan.job.spec.privacy
-            self._faults.once(threshold_text(privacy.min_cohort, privacy.min_examples))
+            self._faults.once(threshold_text(self._simulator.clients.plan.job.spec.privacy))
         if record.evaluate or record.train:
             self._last = record
         if self._unseen == RECENT_ROUNDS or time.monotonic() - self._shown >= SHOW_SECONDS:
