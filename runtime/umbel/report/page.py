@@ -121,7 +121,7 @@ def _tiles(report: Report) -> str:
     records = report.records
     committed = [r for r in records if r.committed]
     values = final(records)
-    noise = {name: f" ± {width:.2g}" for r in records[-1:] for name, width in r.noise.items()}
+    noise = {name: f" ± {width:.2g}" for r in committed[-1:] for name, width in r.noise.items()}
     model = "last model" if report.total else "initial model"
     shown = [
         (f"{name}, {model}", f"{values[name]:.4g}{noise.get(name, '')}")

@@ -6,7 +6,7 @@ import json
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +16,7 @@ from umbel.sdk.pooled import TOLERANCE
 
 LOSS = "loss"
 OUTCOMES = ("full", "partial", "declined", "rejected", "timedOut", "lost")
+EVALUATION_FIELDS = ("evaluate", "evaluation", "pooled", "epsilon", "noise", "spread", "best", "by_silo", "external")
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +162,29 @@ def parse_all(text: str, name: str) -> list[Record]:
                 break
             raise CliError(f"{name}, line {number}: is not the record of a round; remove that line") from error
         found[record.round, record.attempt] = record
-    return [found[key] for key in sorted(found)]
+    return _merge_late_evaluations(found)
+
+
+def _merge_late_evaluations(by_attempt: dict[tuple[int, int], Record]) -> list[Record]:
+    """A job that ends early evaluates its last model in a further line of that round, with the attempt 0."""
+    merged = dict(by_attempt)
+    for (round, attempt), trained in reversed(by_attempt.items()):
+        if attempt and trained.committed and (late := merged.pop((round, 0), None)):
+            merged[round, attempt] = _with_evaluation(trained, late)
+    return [merged[key] for key in sorted(merged)]
+
+
+def _with_evaluation(trained: Record, late: Record) -> Record:
+    return replace(
+        trained,
+        **{name: getattr(late, name) for name in EVALUATION_FIELDS},
+        bytes_up=trained.bytes_up + late.bytes_up,
+        bytes_down=trained.bytes_down + late.bytes_down,
+        seconds={phase: trained.seconds[phase] + late.seconds[phase] for phase in PHASES},
+        withheld=dict(Counter(trained.withheld) + Counter(late.withheld)),
+        clipped=dict(Counter(trained.clipped) + Counter(late.clipped)),
+        test=late.test or trained.test,
+    )
 
 
 def final(records: Sequence[Record]) -> Mapping[str, float]:

@@ -154,4 +154,14 @@ def test_a_simulation_whose_trainings_are_spent_has_the_metrics_of_its_last_mode
     record = json.loads((run.path / "model.record.json").read_text())
     assert (record["rounds"]["fullUpdates"], record["metrics"]["evaluate"]) == (CLIENTS, last["evaluate"])
     assert record["privacy"]["epsilon"] == last["epsilon"]
-    assert "spent after 1 " in (run.path / "report.html").read_text()
+    report = (run.path / "report.html").read_text()
+    assert "spent after 1 " in report
+    assert f"last model</dt><dd>{last['evaluate']['accuracy']:.4g} ± {last['noise']['accuracy']:.2g}" in report
+    rounds = [(row["round"], row["full"]) for row in run.history if row["committed"]]
+    assert rounds == [(1, CLIENTS)]
+
+
+def test_the_console_says_that_a_metric_is_withheld_because_no_member_has_it(tmp_path: Path, capsys) -> None:
+    manifest = job(tmp_path, 1000, metrics=[{"name": "acuracy", "min": 0, "max": 1}])
+    umbel.simulate(manifest, out=tmp_path / "out")
+    assert "stand out from the noise" in "".join(capsys.readouterr())
