@@ -1,38 +1,49 @@
 """Keeps a restarted device from being twice in one sum of a Buffered pool.
 
-The server holds an update that arrives between two rounds, and answers once the next round has taken it. A device that
+The server holds an update that arrives between two rounds, and answers once a later round has taken it. A device that
 restarts meanwhile has a new name, so that round could invite it again. The noise covers only one update of each device.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 from pathlib import Path
 
 from umbel.common import files
 
-FILE = "unanswered-upload"  # holds the job's uid
+FILE = "unanswered-upload"  # holds the job's uid and the round of the upload's task
 
 
 class UploadNote:
-    """A file that exists while the server has not answered a device's upload.
-
-    ``is_inherited``: an earlier process has left it, so the device has to decline its next training.
-    """
+    """A file that exists while the server has not answered a device's upload."""
 
     def __init__(self, state: Path, job_uid: str) -> None:
         self._path = state / FILE
-        self._job_uid = job_uid.encode()
-        try:
-            self.is_inherited = self._path.read_bytes() == self._job_uid
-        except OSError as error:
-            self.is_inherited = not isinstance(error, FileNotFoundError)
+        self._job_uid = job_uid
+        self._inherited_round = self._read_round()  # of an upload by an earlier process; 0 if there is none
 
-    def write(self) -> None:
+    def _read_round(self) -> float:
+        try:
+            job_uid, round_ = self._path.read_text("utf-8").rsplit(maxsplit=1)
+            return int(round_) if job_uid == self._job_uid else 0
+        except FileNotFoundError:
+            return 0
+        except (OSError, ValueError):  # it could be any round
+            return math.inf
+
+    def may_count(self, oldest_round: int) -> bool:
+        """Whether an earlier process's update may enter a sum that takes updates from ``oldest_round`` on.
+
+        ``oldest_round`` is 0 if the sum takes no update from an earlier attempt.
+        """
+        return 0 < oldest_round <= self._inherited_round
+
+    def write(self, round_: int) -> None:
         """Raises OSError, and then the update must not be sent."""
-        files.replace(self._path, self._job_uid, durable=True)
+        files.replace(self._path, f"{self._job_uid} {round_}".encode(), durable=True)
+        self._inherited_round = 0  # this task was not declined, so the earlier update cannot count any more
 
     def remove(self) -> None:
-        self.is_inherited = False
-        with contextlib.suppress(OSError):  # a note that stays only costs one task after the next restart
+        with contextlib.suppress(OSError):  # a note that stays only makes the device decline after its next restart
             self._path.unlink()

@@ -107,7 +107,7 @@ class Attempt(TrainingTask):
 
     ``own_tasks``: of members that began in an earlier attempt, or as a standby. ``other_tasks``: these tasks, the
     oldest first, until their time is up. ``continues``: the members that are still training go on although the attempt
-    has ended.
+    has ended. ``oldest_round``: of the tasks that it has taken over from earlier attempts; 0 if there are none.
     """
 
     goal: int
@@ -120,6 +120,7 @@ class Attempt(TrainingTask):
     awaited_examples: int = 0  # the sum over the members in ``training``
     own_tasks: dict[str, TrainingTask] = field(default_factory=dict)
     other_tasks: list[TrainingTask] = field(default_factory=list)
+    oldest_round: int = 0
     standby: dict[str, int] = field(default_factory=dict)  # members that may still get a task, with their examples
     replaced: int = 0  # standbys that have got one
     closed_at: float = 0.0
@@ -316,6 +317,7 @@ def new_attempt(
         attempt.own_tasks = {silo: previous.get_task(silo) for silo in previous.training}
         # Members that were invited together share one task, which is listed once.
         attempt.other_tasks = sorted(dict.fromkeys(attempt.own_tasks.values()), key=lambda task: task.deadline)
+        attempt.oldest_round = min((task.round for task in attempt.other_tasks), default=0)
         for task in attempt.other_tasks:
             task.paused += now - previous.closed_at
         # Otherwise each attempt would keep all before it in memory.

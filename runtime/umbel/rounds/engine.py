@@ -172,6 +172,11 @@ class Engine:
         """Returns the members that train although no round is open. There are some in buffered mode only."""
         return self._state.get_stragglers()
 
+    @property
+    def oldest_round(self) -> int:
+        """The round of the oldest earlier task whose update may count in the latest attempt; 0 if there is none."""
+        return self._state.attempt.oldest_round if self._state.attempt else 0
+
     def earlier_models(self) -> set[int]:
         """Returns the versions of the model with which `still_training` members began."""
         attempt = self._state.attempt

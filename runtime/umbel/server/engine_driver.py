@@ -241,6 +241,7 @@ class EngineDriver:
         if difference is not None:
             message.task.model_difference.CopyFrom(difference)
         message.task.timeout_seconds = self._timeout_for_members()
+        message.task.oldest_round = self.engine.oldest_round
         message.task.rounds = action.round - 1 if action.ending else self.engine.total
         message.task.committed.CopyFrom(messages.committed(self.coordinator, action.silo))
         return message

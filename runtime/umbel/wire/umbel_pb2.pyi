@@ -322,7 +322,7 @@ class Stored(_message.Message):
     def __init__(self) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "timeout_seconds", "rounds", "committed", "model_difference")
+    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "timeout_seconds", "oldest_round", "rounds", "committed", "model_difference")
     class StrategyParametersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -344,6 +344,7 @@ class Task(_message.Message):
     ACCEPTS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     MODEL_CODEC_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_ROUND_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     MODEL_DIFFERENCE_FIELD_NUMBER: _ClassVar[int]
@@ -361,10 +362,11 @@ class Task(_message.Message):
     accepts_partial: bool
     model_codec: str
     timeout_seconds: float
+    oldest_round: int
     rounds: int
     committed: Committed
     model_difference: ModelDifference
-    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., timeout_seconds: _Optional[float] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., model_difference: _Optional[_Union[ModelDifference, _Mapping]] = ...) -> None: ...
+    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., timeout_seconds: _Optional[float] = ..., oldest_round: _Optional[int] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., model_difference: _Optional[_Union[ModelDifference, _Mapping]] = ...) -> None: ...
 
 class ModelDifference(_message.Message):
     __slots__ = ("base", "digest")

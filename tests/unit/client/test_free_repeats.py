@@ -15,6 +15,7 @@ import umbel
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.privacy.protection import Protection
 from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.privacy.upload_note import UploadNote
 from umbel.sdk.context import call_of
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
@@ -127,7 +128,7 @@ async def test_a_restart_during_the_download_is_not_charged(server, tmp_path, mo
 
 
 @pytest.mark.parametrize(("mode", "is_answered"), [("Buffered", False), ("Buffered", True), ("Synchronous", False)])
-async def test_a_device_declines_one_training_if_its_update_may_still_wait(server, tmp_path, mode, is_answered):
+async def test_a_device_declines_trainings_while_its_update_may_still_wait(server, tmp_path, mode, is_answered):
     privacy = {"differentialPrivacy": {"unit": "Member", **BUDGET}, "minCohort": 3, "allowSmallCohort": True}
     pool = job(0, pool={"name": "phones"}, rounds={"mode": mode, "updates": 3}, privacy=privacy)
     if not is_answered:
@@ -137,10 +138,18 @@ async def test_a_device_declines_one_training_if_its_update_may_still_wait(serve
         await server.updates.get()
     async with run_client(server, tmp_path, pool) as session:
         await evaluate(server, session)
-        if mode == "Buffered" and not is_answered:
-            session.say(server.task(2))
+        may_wait = mode == "Buffered" and not is_answered
+        for round_ in (2, 3) if may_wait else ():
+            session.say(server.task(round_, oldest_round=1))
             assert (await session.heard()).decline.reason == pb.DECLINE_NOT_ELIGIBLE
             assert (await session.heard()).declare.num_examples  # which makes it eligible again
-        session.say(server.task(3))
+        session.say(server.task(4, oldest_round=2 if may_wait else 1))
         header, _ = await server.updates.get()
-    assert header.round == 3
+    assert header.round == 4
+
+
+@pytest.mark.parametrize(("content", "declines"), [(b"uid 5", True), (b"other 5", False), (b"\xff", True)])
+def test_only_a_note_of_another_job_is_ignored(tmp_path, content, declines):
+    (tmp_path / "unanswered-upload").write_bytes(content)
+    note = UploadNote(tmp_path, "uid")
+    assert (note.may_count(5), note.may_count(0)) == (declines, False)

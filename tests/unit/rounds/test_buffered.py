@@ -45,6 +45,18 @@ def test_training_members_continue_and_only_idle_ones_get_a_task(play: Play) -> 
     assert {task.silo for task in of(following, do.SendTask)} == {"s0", "s1", "s2"}
 
 
+def test_an_attempt_knows_the_oldest_round_whose_updates_it_takes(play: Play) -> None:
+    oldest_rounds = [play.engine.oldest_round]
+    for _ in range(2):
+        play.updates("s0", "s1", "s2")
+        play.committed()
+        oldest_rounds.append(play.engine.oldest_round)
+    for silo in ("s3", "s4", "s5"):
+        play.update(silo, round=1, attempt=1)
+    play.committed()
+    assert [*oldest_rounds, play.engine.oldest_round] == [0, 1, 1, 3]
+
+
 def test_an_update_for_an_earlier_round_weighs_less_with_every_round(play: Play) -> None:
     play.updates("s0", "s1", "s2")
     play.committed()

@@ -206,9 +206,8 @@ class Protection:
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)
             return False
-        if task.phase == pb.TRAIN and self._upload_note is not None and self._upload_note.is_inherited:
+        if task.phase == pb.TRAIN and self._upload_note is not None and self._upload_note.may_count(task.oldest_round):
             log.info("round %d: declined, as an update from before this device's restart may be in it", task.round)
-            self._upload_note.remove()
             running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
             return False
         await self.aggregation.prepare(running)
@@ -283,7 +282,7 @@ class Protection:
             self._store_evaluation(running.task, reply, transfer.sha256)
         if isinstance(reply, pb.UpdateHeader) and self._upload_note is not None:
             try:
-                self._upload_note.write()
+                self._upload_note.write(running.task.round)
             except OSError as error:
                 return self._decline_uncharged(running, error)
         if isinstance(reply, pb.Evaluation):
