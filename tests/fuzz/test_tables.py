@@ -1,4 +1,4 @@
-"""The readers of tables, on damaged files of each format that they parse themselves."""
+"""The readers of tables, on damaged files of each format that can be written without a license."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import contextlib
 import functools
 import gzip
 import io
+import re
 import tempfile
 import zipfile
 from pathlib import Path
 
 import pandas as pd
+import pyreadstat
 import pytest
 from fuzz.harness import EDITS, Edit, damage, harness
 from hypothesis import given
@@ -22,18 +24,28 @@ from umbel.tables.table import Table
 
 TEXT = b'id;x;note\r\n1;5,0;"a;b"\r\n2;7;2020-01-31\r\n3;4;\r\n'
 WORKBOOKS = {"xlsx": sheets.write_xlsx, "xlsb": sheets.write_xlsb, "ods": sheets.write_ods, "xls": sheets.write_xls}
-FORMATS = ["csv", "txt", "csv.gz", "parquet", *WORKBOOKS]
+FRAME = pd.DataFrame({"id": [1, 2, 3], "x": [5, 7, 4]})
+OTHER_WRITERS = {
+    "parquet": FRAME.to_parquet,
+    "csv.zip": FRAME.to_csv,
+    "dta": functools.partial(FRAME.to_stata, version=118),
+    "sav": functools.partial(pyreadstat.write_sav, FRAME),
+    "xpt": functools.partial(pyreadstat.write_xport, FRAME),
+}
+TEXTS = {"csv": TEXT, "txt": TEXT.decode().encode("utf-16"), "csv.gz": gzip.compress(TEXT, mtime=0)}
+FORMATS = [*TEXTS, *WORKBOOKS, *OTHER_WRITERS]
 
 
 @functools.cache
 def make_valid_file(suffix: str) -> bytes:
-    if suffix == "parquet":
-        return pd.DataFrame({"id": [1, 2, 3], "x": [5, 7, 4]}).to_parquet()
-    if suffix not in WORKBOOKS:
-        return {"csv": TEXT, "txt": TEXT.decode().encode("utf-16"), "csv.gz": gzip.compress(TEXT, mtime=0)}[suffix]
+    if suffix in TEXTS:
+        return TEXTS[suffix]
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, f"table.{suffix}")
-        WORKBOOKS[suffix](path, sheets.RECORDS)
+        if suffix in WORKBOOKS:
+            WORKBOOKS[suffix](path, sheets.RECORDS)
+        else:
+            OTHER_WRITERS[suffix](path)
         return path.read_bytes()
 
 
@@ -71,3 +83,18 @@ def test_damaged_files(tmp_path, suffix, part, edits) -> None:
     content = damage_file(make_valid_file(suffix), part, edits)
     with contextlib.suppress(TableError):
         assert all(isinstance(value, float) for value in read(tmp_path, suffix, content))
+
+
+# Offsets in an entry of a zip file's directory, by its specification.
+@pytest.mark.parametrize(
+    ("offset", "value"),
+    [(6, 255), (8, 1), (8, 32), (10, 9), (10, 12), (10, 14)],
+    ids=["version", "password", "patch", "deflate64", "bzip2", "lzma"],
+)
+@pytest.mark.parametrize("suffix", ["csv.zip", "xlsx", "xlsb", "ods"])
+def test_a_zip_file_with_a_damaged_directory_is_refused(tmp_path: Path, suffix: str, offset: int, value: int) -> None:
+    content = bytearray(make_valid_file(suffix))
+    for entry in re.finditer(b"PK\x01\x02", bytes(content)):
+        content[entry.start() + offset] = value
+    with pytest.raises(TableError):
+        read(tmp_path, suffix, bytes(content))

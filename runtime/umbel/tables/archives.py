@@ -5,7 +5,7 @@ from __future__ import annotations
 import gzip
 import zipfile
 from pathlib import Path, PurePosixPath
-from typing import IO, cast
+from typing import IO, Any, cast
 
 from umbel.tables.errors import TableError, quoted
 
@@ -15,11 +15,29 @@ TEXT_SUFFIXES = (".csv", ".tsv", ".txt", ".data")
 WORKBOOK_PARTS = {"[content_types].xml", "xl/workbook.xml", "mimetype", "content.xml"}  # xlsx and ods are zip files too
 
 
+class Archive(zipfile.ZipFile):
+    """A zip file for reading. For what it cannot read, `ZipFile` raises a RuntimeError; this raises `TableError`."""
+
+    def __init__(self, file: Path | IO[bytes]) -> None:
+        try:
+            super().__init__(file)
+        except RuntimeError as error:
+            raise TableError("TableUnreadable", f"the file is damaged, or is no table ({error})") from None
+
+    def open(self, name: str | zipfile.ZipInfo, *args: Any, **options: Any) -> IO[bytes]:
+        try:
+            return super().open(name, *args, **options)
+        except RuntimeError:
+            member = name if isinstance(name, str) else name.filename
+            text = f"{quoted(member)} in the archive has a password, or an unusual compression; unpack it"
+            raise TableError("TableUnreadable", text) from None
+
+
 def is_archive(path: Path) -> bool:
     """Whether this is a zip file that is not a workbook."""
     if _start_of(path) != ZIP:
         return False
-    with zipfile.ZipFile(path) as archive:
+    with Archive(path) as archive:
         return WORKBOOK_PARTS.isdisjoint(name.lower() for name in archive.namelist())
 
 
@@ -28,13 +46,8 @@ def bytes_of(path: Path) -> IO[bytes]:
     start = _start_of(path)
     if start != ZIP:
         return cast(IO[bytes], gzip.open(path)) if start.startswith(GZIP) else path.open("rb")
-    with zipfile.ZipFile(path) as archive:  # an open member outlives it
-        name = _only_table(archive)
-        try:
-            return archive.open(name)
-        except RuntimeError:
-            text = f"{quoted(name)} in the archive has a password, or an unusual compression; unpack it"
-            raise TableError("TableUnreadable", text) from None
+    with Archive(path) as archive:  # an open member outlives it
+        return archive.open(_only_table(archive))
 
 
 def _start_of(path: Path) -> bytes:

@@ -6,12 +6,12 @@ import copy
 import itertools
 import struct
 import sys
-import zipfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, Self
 
+from umbel.tables.archives import Archive
 from umbel.tables.body import Body, Numbered, left_margin
 from umbel.tables.columns import key
 from umbel.tables.errors import NO_RESULT, TableError, not_a_record, quoted
@@ -172,7 +172,7 @@ def _loader_of(file: IO[bytes]) -> SheetLoader:
     start = file.read(2)
     if start != b"PK":
         return XlsLoader(start + file.read())
-    archive = zipfile.ZipFile(file)
+    archive = Archive(file)
     if BINARY_BOOK in parts_in(archive):
         return XlsbLoader(file, archive)
     return OdsLoader(archive) if CONTENT in archive.namelist() else XlsxLoader(file, archive)
