@@ -55,7 +55,10 @@ FAILED = {  # what happened, and what to do
         "if there is no other cause, use smaller batches, or give the client more memory",
     ),
     DATA: ("the data of {} does not fit the job", ASK_FOR_LOG),
-    POLICY: ("the rules of {} forbid what the job asks for", "ask the silo's administrator which rule it is"),
+    POLICY: (
+        "the rules of {} forbid what the job asks for, or the job's privacy budget is spent there",
+        "unless it is the budget, ask the silo's administrator which rule it is",
+    ),
     MODEL: (
         "the script's model in {} is not the job's initial model",
         "the job's author has to make the same model from every dataset and from spec.app.sample, and write a file of "

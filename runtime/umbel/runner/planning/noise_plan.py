@@ -45,7 +45,9 @@ def noise_plan(
         yield f"{spent} at most, with repeated attempts, by PLD accounting"
     else:
         yield f"{spent}; the rest of {terms.epsilon:g} is for repeated attempts"
-    if not terms.bound:
+    if terms.in_silos and not job.spec.pool:
+        yield f"  the job ends as BudgetSpent once the silos have begun {plan.trainings} trainings each"
+    elif not terms.bound:
         yield f"  the job ends as BudgetSpent after {plan.trainings} attempts"
     if not terms.rounds:
         yield "  nothing is trained"
