@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import Callable, Iterable, Iterator
 
@@ -19,6 +20,7 @@ from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.backends.selection import local_backend
+from umbel_operator.agent.confinement import probe_result
 from umbel_operator.agent.federatedclient import CLIENT, SILO
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.hub_access import noted_hub_file
@@ -128,7 +130,9 @@ async def remove_local_clients(
 def describe_remains(directory: StateDirectory, site: SiteFile) -> Iterator[str]:
     """Yields what stays on a machine after its agent was uninstalled. Raises OSError."""
     yield f"the audit record, in {RecordFolder(directory.path).where}"
-    yield f"the ledger of spent privacy, in {PrivacyFolder(directory.path).where}"
+    yield f"the ledger of spent privacy, if any was spent, in {PrivacyFolder(directory.path).where}"
+    if (directory.path / probe_result.FOLDER).is_dir():
+        yield f"the probe's latest tables, in {directory.path / probe_result.FOLDER}"
     if directory.all():
         yield f"the retained state of jobs, in {directory.path / 'clients'}"
     if site.container is not None:
@@ -136,7 +140,8 @@ def describe_remains(directory: StateDirectory, site: SiteFile) -> Iterator[str]
     for trial in directory.running_trials():
         yield f"{trial}, which runs until you end its `umbel agent try`"
     access = noted_hub_file(directory.path) or FileStore(directory.path).path
-    yield f"the membership; to end it, have the hub run `umbel silo remove {site.silo}`, and delete {access}"
+    deletion = f", and delete {access}" if os.path.exists(access) else ""
+    yield f"the silo's membership, if any; to end it, have the hub run `umbel silo remove {site.silo}`{deletion}"
     if site.policy.approval == "Auto":
         yield "the site file, whose `approval: Auto` runs jobs again if somebody starts an agent with it"
 

@@ -75,7 +75,7 @@ def _for_cron(words: list[str], folder: Path, output: Path | None) -> None:
     say = _write(path, service.script(words, _environment()), 0o700)
     log = folder / "agent.log"
     say("to start it within five minutes, and whenever it does not run, add this line by `crontab -e`:")
-    say(f"  {service.crontab(str(path), str(folder / 'cron.lock'), str(log))}")
+    say(f"  {service.crontab(str(path), str(folder / installed_service.CRON_LOCK), str(log))}")
     say(f"its log: {log}")
 
 

@@ -117,7 +117,8 @@ async def _uninstall_from_machine(state: AgentState, end: float) -> None:
     # Another user's engine or queue would not show the clients, which would then count as ended.
     needs_owner = state.site.container is not None or state.site.slurm is not None
     if needs_owner and directory.path.exists() and directory.path.stat().st_uid != os.geteuid():
-        raise CliError(f"{directory.path}: belongs to another user; run this command as the agent's user")
+        remedy = f"run this command as that user, as after `sudo -iu '#{directory.path.stat().st_uid}'`"
+        raise CliError(f"{directory.path}: belongs to another user, whose clients you cannot see; {remedy}")
     try:
         for message in remove_service(silo, directory.path):
             click.echo(message, err=True)
@@ -128,7 +129,8 @@ async def _uninstall_from_machine(state: AgentState, end: float) -> None:
         remains = uninstall.describe_remains(directory, state.site)
         click.echo("\n  ".join(["all approvals are removed. These stay:", *remains]))
     except DirectoryError:
-        raise CliError(f"{state.folder}: its agent runs, and would start its clients again; stop it first") from None
+        fault = f"{state.folder}: its agent runs, and would start its clients again"
+        raise CliError(f"{fault}; stop it first. The clients and approvals are still there") from None
     except (BackendError, EngineError, OSError) as error:
         raise CliError(str(error)) from None
     finally:

@@ -1,4 +1,7 @@
-"""`deny` and `uninstall` while no agent runs. The client is a real process; systemd and Kubernetes are stand-ins."""
+"""`deny` and `uninstall` while no agent runs. The client is a real process.
+
+systemd, cron and Kubernetes are stand-ins.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +42,9 @@ def state_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
     (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/calls')
     (tmp_path / "systemctl").chmod(0o755)
+    table = tmp_path / "table"
+    (tmp_path / "crontab").write_text(f"#!/bin/sh\ncase $1 in -l) cat {table};; -) cat >{table};; esac")
+    (tmp_path / "crontab").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("UMBEL_SITE", str(tmp_path / "site.yaml"))
     for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME"):
@@ -95,6 +101,20 @@ def test_uninstall_leaves_nothing_that_could_start_a_job(
     assert not [*tmp_path.rglob("*.service"), *tmp_path.rglob("agent.sh"), *tmp_path.rglob("answers.json")]
     assert (tmp_path / "calls").read_text().startswith("--user disable --now umbel-agent-hospital-a.service\n")
     assert all(words in output for words in ("the audit record", "the ledger", "`umbel silo remove hospital-a`"))
+
+
+@pytest.mark.usefixtures("state_dir")
+@pytest.mark.parametrize("script", ["umbel/hospital-a/agent.sh", "elsewhere.sh"])
+def test_uninstall_takes_only_its_own_line_out_of_the_crontab(tmp_path: Path, script: str) -> None:
+    def line_of(*options: object) -> str:
+        output = umbel("agent", "service", "--cron", *options)
+        return next(line.strip() for line in output.splitlines() if "flock" in line)
+
+    of_other_hub = line_of("--state-dir", tmp_path / "other hub")
+    others = f"MAILTO=me\n# the nurse's backup\n@daily echo it's late\n{of_other_hub}\n"
+    (tmp_path / "table").write_text(f"{line_of('-o', tmp_path / script)}\n{others}")
+    umbel("agent", "uninstall")
+    assert (tmp_path / "table").read_text() == others
 
 
 @pytest.mark.usefixtures("state_dir")
