@@ -29,6 +29,7 @@ from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.confinement.probe_result import ProbeResult, collect_from_slurm
 from umbel_operator.agent.federatedclient import ServerAddress
 from umbel_operator.agent.settings.site import load
+from umbel_operator.agent.upkeep.confinement import latest_result
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.timeout(1200)]  # the first test waits for the image
 
@@ -38,6 +39,24 @@ import socket, ssl, sys
 connection = socket.create_connection(sys.argv[1].removeprefix("--server=").split(":"))
 ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname="the.server")
 """
+GPUS = """<?xml version="1.0" ?>
+<!DOCTYPE nvidia_smi_log SYSTEM "nvsmi_device_v12.dtd">
+<nvidia_smi_log>
+<gpu id="00000000:18:00.0"><uuid>GPU-aa</uuid><minor_number>1</minor_number></gpu>
+<gpu id="00000000:2A:00.0"><uuid>GPU-bb</uuid><minor_number>0</minor_number></gpu>
+</nvidia_smi_log>"""
+# Gives its command a /dev of its own, in which the device of /dev/zero stands in for two GPUs.
+WITH_GPUS = """set -e
+mount -t tmpfs -o mode=755 tmpfs "$0"
+for name in null zero full random urandom tty fd stdin stdout stderr; do cp -a /dev/$name "$0"; done
+mkdir "$0/pts" "$0/shm"
+mknod -m 666 "$0/nvidia0" c 1 5
+mknod -m 666 "$0/nvidia1" c 1 5
+mount --bind /dev/pts "$0/pts"
+mount --rbind "$0" /dev
+exec "$@"
+"""
+READ_GPUS = "import os; os.system('echo $CUDA_VISIBLE_DEVICES; for n in 0 1; do head -c1 /dev/nvidia$n | wc -c; done')"
 DELETE = "import os; os.system('env; cat /proc/1/environ'); os.unlink('/data/a share/scan')"
 
 
@@ -81,6 +100,7 @@ class Site:
         self.engine = engine
         self.folder = folder
         self.state_dir = folder / "umbel/box"
+        self.as_root: list[str] = []  # a prefix for each command, before it becomes the engine's user
         self.environment = {"XDG_STATE_HOME": str(folder)}
         for name in ("srv/scans", "srv/scans/a share", "share"):
             (folder / name).mkdir(parents=True)
@@ -91,23 +111,23 @@ class Site:
             self.mount[:0] = engine.user.as_root
         self.write()
 
-    def write(self, **container: Any) -> None:
+    def write(self, dataset: str = "srv/scans", **container: Any) -> None:
         container = {"program": self.engine.program, "images": self.engine.files} | container
         site = {"silo": "box", "policy": {"images": ["*/base@*"]}, "process": {"container": container}}
-        site["datasets"] = {"named": {"path": str(self.folder / "srv/scans")}}
+        site["datasets"] = {"named": {"path": str(self.folder / dataset)}}
         (self.folder / "site.yaml").write_text(yaml.safe_dump(site))
 
     def check(self, *options: str) -> subprocess.CompletedProcess[str]:
         return self.run([str(UMBEL), "agent", "check", f"--site={self.folder}/site.yaml", *options])
 
-    def run_job(self, code: str, image: str = "", route: Route | None = None) -> subprocess.CompletedProcess[str]:
+    def run_job(self, code: str, image: str = "", **changes: Any) -> subprocess.CompletedProcess[str]:
         folder = self.state_dir / "clients/job"
         folder.mkdir(parents=True, exist_ok=True)
         request = client(app={"image": image or self.engine.image, "client": "a:b"})
         spec = describe_container(
             request, load(self.folder / "site.yaml"), folder, ["python3", "-c", code, f"--server={RELAY}"]
         )
-        (folder / SPEC).write_text(replace(spec, route=route).text())
+        (folder / SPEC).write_text(replace(spec, **changes).text())
         return self.run(runner.command(folder))
 
     def verdicts(self) -> dict[str, str]:
@@ -121,9 +141,8 @@ class Site:
             user.give(self.folder)
         prefix = user.prefix if user else engines.as_its_user(self.engine.program)
         variables = [f"{name}={value}" for name, value in self.environment.items()]
-        done = subprocess.run(
-            [*prefix, "env", *variables, *command], capture_output=True, text=True, env={"PATH": os.environ["PATH"]}
-        )
+        line = [*self.as_root, *prefix, "env", *variables, *command]
+        done = subprocess.run(line, capture_output=True, text=True, env={"PATH": os.environ["PATH"]})
         print(done.stdout, done.stderr)
         return done
 
@@ -151,6 +170,7 @@ def test_what_a_site_gets_wrong_by_accident_is_prevented(site: Site) -> None:
     assert "/mnt" not in check.stdout
     verdicts = site.verdicts()
     assert {verdicts[topic] for topic in ("dataset", "network", "secrets", "user", "capabilities")} == {"good"}
+    assert latest_result(load(site.folder / "site.yaml"), site.state_dir, "named") is not None
 
     job = site.run_job(DELETE)
     assert "Read-only file system" in job.stderr
@@ -173,6 +193,44 @@ def test_a_second_way_to_the_dataset_refuses_the_job(site: Site) -> None:
     assert "the job could change the dataset at /mnt/scans" in job.stderr
 
 
+@only_rootless
+def test_a_second_way_that_only_permissions_guard_is_not_good(site: Site) -> None:
+    (site.folder / "plain/scans").mkdir(parents=True)
+    (site.folder / "plain").chmod(0o555)
+    site.write(options=[f"--volume={site.folder}/plain:/mnt"], dataset="plain")
+    job = site.run_job("open('/mnt/scans/planted', 'w')")
+    assert (job.returncode, site.verdicts()["dataset"]) == (0, "warning")
+    assert "only the permissions of its files protect it at /mnt" in job.stderr
+
+
+@only_rootless
+def test_a_share_that_the_engine_does_not_see_is_a_fault(site: Site) -> None:
+    """The share is mounted where podman's own, older mount table does not get it."""
+    late = site.folder / "srv/scans/a share/late"
+    (site.folder / "share/late").mkdir()
+    assert site.engine.user is not None
+    as_root = site.engine.user.as_root
+    subprocess.run([*as_root, "mount", "--make-private", late.parent], check=True)
+    subprocess.run([*as_root, "mount", "--types=tmpfs", "tmpfs", late], check=True)
+    check = site.check()
+    assert (check.returncode, site.verdicts()["shares"]) == (1, "FAULT")
+    assert "the machine has for /data/a share/late;" in " ".join(check.stdout.split())
+
+
+@pytest.mark.parametrize("engine", ["apptainer"], indirect=True)
+def test_under_apptainer_a_job_can_open_only_its_own_gpu(site: Site) -> None:
+    """No GPU was at hand, so the device files and nvidia-smi are stand-ins. GPU 0 has the file /dev/nvidia1."""
+    for name in ("bin", "dev"):
+        (site.folder / name).mkdir()
+    (site.folder / "bin/nvidia-smi").write_text(f"#!/bin/sh\n[ $1 = -q ] && echo '{GPUS}' || seq 0 1\n")
+    (site.folder / "bin/nvidia-smi").chmod(0o755)
+    site.environment["PATH"] = f"{site.folder}/bin:{os.environ['PATH']}"
+    site.as_root = ["unshare", "--mount", "sh", "-c", WITH_GPUS, str(site.folder / "dev")]
+    job = site.run_job(READ_GPUS, gpus={"nvidia.com/gpu": 1})
+    assert job.stdout.split() == ["GPU-aa", "0", "1"]
+    assert site.verdicts()["GPUs"] == "good"
+
+
 def test_the_runner_can_tell_a_hung_probe_from_a_slow_engine(site: Site) -> None:
     (site.folder / "srv/scans/python3").write_text("#!/bin/sh\nexec /bin/sleep 600\n")
     (site.folder / "srv/scans/python3").chmod(0o755)
@@ -186,7 +244,10 @@ def test_the_runner_can_tell_a_hung_probe_from_a_slow_engine(site: Site) -> None
 @pytest.mark.parametrize("engine", ["apptainer"], indirect=True)
 @pytest.mark.parametrize("has_second_way", [False, True])
 def test_the_script_of_a_batch_job_probes_its_container(site: Site, has_second_way: bool) -> None:
-    """A shell function stands in for srun, and Python's module `this` for the job."""
+    """A shell function stands in for srun, and Python's module `this` for the job. The center has told Apptainer to
+    mount all file systems of the node."""
+    (site.folder / "apptainer.conf").write_text("mount hostfs = yes\n")
+    site.environment["APPTAINER_CONFIG_FILE"] = str(site.folder / "apptainer.conf")
     options = [f"--bind={site.folder}/srv:/mnt"] if has_second_way else []
     container = {"program": site.engine.program, "images": site.engine.files, "options": options}
     settings = site_file(datasets={"named": {"path": f"{site.folder}/srv/scans"}}, slurm={"container": container})
@@ -201,6 +262,9 @@ def test_the_script_of_a_batch_job_probes_its_container(site: Site, has_second_w
     expected = (2, "REFUSED", False) if has_second_way else (0, "good", True)
     assert (done.returncode, site.verdicts()["dataset"], bool(done.stdout)) == expected
     assert site.verdicts()["secrets"] == "good"
+    result = latest_result(settings, site.state_dir, "named")
+    assert result is not None
+    assert site.mount[-1] not in " ".join(result.table().split()), "the node's own path of the share"
 
 
 @only_rootless

@@ -13,6 +13,8 @@ from umbel_operator.agent.confinement import probe
 from umbel_operator.agent.confinement.probe_report import ProbeReport
 
 SECRET_NAME = re.compile(r"(PASSWORD|PASSWD|SECRET|TOKEN|CREDENTIALS?|(API|ACCESS|PRIVATE)_KEY)(_|$)", re.IGNORECASE)
+SWITCHES = ("", "0", "1", "true", "false")  # no secrets, whatever the variable's name
+CAP_SYS_ADMIN = 1 << 21
 KERNEL_FOLDERS = ("/proc", "/sys", "/dev")
 TOLERANCE = 1.01  # the kernel rounds limits
 MIB = 1 << 20
@@ -21,7 +23,8 @@ LIMIT_REMEDY = "without root, that needs cgroups v2, and a service of systemd th
 
 class Promises(BaseModel, frozen=True):
     """What Umbel has asked of the ``engine`` for one container. ``cpus``, ``memory``: 0 means no limit. ``gpus``: None
-    if the site chooses them."""
+    if the site chooses them. ``site_command``: the site file's program and options. ``site_files``: the paths of the
+    machine that it mounts."""
 
     engine: str
     image: str
@@ -31,6 +34,8 @@ class Promises(BaseModel, frozen=True):
     cpus: float = 0
     memory: int = 0
     gpus: int | None = None
+    site_command: tuple[str, ...] = ()
+    site_files: tuple[str, ...] = ()
 
 
 class Finding(NamedTuple):
@@ -47,14 +52,15 @@ def find_leaked_variables(report: ProbeReport, environment: Mapping[str, str], o
     copied = {
         name
         for name, value in environment.items()
-        if value
+        if value.lower() not in SWITCHES
         and (SECRET_NAME.search(name) or ("://" in value and probe.URL_WITH_PASSWORD.search(value)))
         and report.digests.get(name) == probe.digest_value(value)
     }
     return sorted(copied.union(report.proxy_passwords).difference(re.findall(r"\w+", " ".join(options))))
 
 
-def judge(report: ProbeReport, promises: Promises, leaked_variables: Sequence[str] = ()) -> list[Finding]:
+def judge(report: ProbeReport, promises: Promises, leaked_variables: Sequence[str] | None = None) -> list[Finding]:
+    """``leaked_variables``: None if their values were not compared with the agent's."""
     return [
         *_judge_files(report, promises.paths),
         _judge_network(report, promises),
@@ -71,10 +77,19 @@ def judge(report: ProbeReport, promises: Promises, leaked_variables: Sequence[st
 def _judge_files(report: ProbeReport, paths: probe.Paths) -> Iterator[Finding]:
     if report.writable_data:
         yield Finding("dataset", "REFUSED", probe.WRITABLE_DATA.format(", ".join(report.writable_data)))
+    elif report.ways_to_data:
+        fault = f"only the permissions of its files protect it at {', '.join(report.ways_to_data)}"
+        yield Finding("dataset", "warning", f"{fault}; mount that read-only, or keep it out of the container")
+    elif paths.data and report.capabilities & CAP_SYS_ADMIN:
+        yield Finding("dataset", "warning", "read-only, but the job's capabilities may let it change its mounts")
     elif paths.data:
         yield Finding("dataset", "good", f"read-only, with every mount below: {', '.join(paths.data)}")
     else:
         yield Finding("dataset", "listed", "no files of it were mounted")
+    if report.missing_data:
+        fault = f"the job does not get the disk or share that the machine has for {', '.join(report.missing_data)}"
+        remedy = "restart the engine after mounting it; for rootless podman, run `podman system migrate`"
+        yield Finding("shares", "FAULT", f"{fault}; {remedy}")
     if report.unusable:
         actions = ", ".join(f"{'read' if path in paths.data else 'write to'} {path}" for path in report.unusable)
         remedy = "correct the permissions. If Docker has userns-remap, add --userns=host to process.container.options"
@@ -84,20 +99,23 @@ def _judge_files(report: ProbeReport, paths: probe.Paths) -> Iterator[Finding]:
 def _judge_network(report: ProbeReport, promises: Promises) -> Finding:
     interfaces = ", ".join(name for name in report.interfaces if name != "lo")
     if promises.has_network:
-        return Finding("network", "listed", f"Umbel does not limit it here; interfaces: {', '.join(report.interfaces)}")
-    if interfaces:
-        remedy = "check the engine's configuration, and any script that wraps it"
-        return Finding("network", "REFUSED", f"the container has {interfaces}, but was to have no network; {remedy}")
-    return Finding("network", "good", "none but its own loopback")
+        reach = f"whatever is reached through {interfaces}" if interfaces else "a loopback, which may be the machine's"
+        return Finding("network", "listed", f"Umbel does not limit it here: the job can connect to {reach}")
+    if not interfaces:
+        return Finding("network", "good", "none; Umbel carries only its connection to the job's server")
+    remedy = "check the engine's configuration, and any script that wraps it"
+    return Finding("network", "REFUSED", f"the container has {interfaces}, but was to have no network; {remedy}")
 
 
-def _judge_secrets(report: ProbeReport, leaked_variables: Sequence[str]) -> Finding:
+def _judge_secrets(report: ProbeReport, leaked_variables: Sequence[str] | None) -> Finding:
     faults = [probe.AGENT_FOLDER.format(folder) for folder in report.agent_folders]
     if leaked_variables:
         remedy = "turn that off in its configuration or options, and use a dataset's secretEnv for what a job needs"
         faults.append(f"the engine hands the job the secrets in {', '.join(leaked_variables)}; {remedy}")
     if faults:
         return Finding("secrets", "REFUSED", ". Also, ".join(faults))
+    if leaked_variables is None:
+        return Finding("secrets", "good", "the agent's keys were not found; the job's variables are only listed, below")
     return Finding("secrets", "good", "neither the agent's keys nor its secret variables were found")
 
 
@@ -109,7 +127,8 @@ def _judge_user(report: ProbeReport) -> Iterator[Finding]:
     else:
         yield Finding("user", "warning", "the job runs as root; check the agent's user and the engine's options")
     if report.capabilities:
-        yield Finding("capabilities", "warning", f"the job has {report.capabilities:#x}; check the engine's options")
+        fault = f"the job has {report.capabilities.bit_count()} of root's special rights"
+        yield Finding("capabilities", "warning", f"{fault}; check the engine's options for --privileged or --cap-add")
     elif report.can_gain_privileges:
         yield Finding("capabilities", "warning", "none, but a setuid program in the image could gain some")
     else:
@@ -129,7 +148,7 @@ def _judge_limit(resource: str, usable: float, limit: float, unit: str, engine: 
 
 def _judge_gpus(report: ProbeReport, requested: int | None) -> Finding:
     devices = ", ".join(report.gpus) or "none"
-    if report.gpus and report.gpu_choice:
+    if report.gpus and report.gpu_choice and len(report.gpus) != requested:
         choice = ", ".join(f"{name}={value}" for name, value in report.gpu_choice.items())
         return Finding("GPUs", "listed", f"{devices}; {choice} chooses among them, which the job's code could change")
     if requested is None:

@@ -74,19 +74,44 @@ def path_through(outer: MountEntry, inner: MountEntry) -> Path | None:
     return None
 
 
-def find_writable_data(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
+def find_ways_to_data(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
+    """Yields each path that shows the data or a part of them, and is not mounted read-only."""
     declared = {Path(path).resolve() for path in paths.writable}
     undeclared = [mount for mount in mounts if mount.path not in declared]
     for data in (mount for mount in undeclared if is_below(mount.path, paths.data)):
-        # What the probe cannot reach, the job cannot either.
-        with contextlib.suppress(FileNotFoundError, PermissionError):
-            if not os.statvfs(data.path).f_flag & os.ST_RDONLY:
-                yield data.path
         # Another mount may show a folder around the data, or a part of them. A cache that the site file declares as
         # writable may lie around a further volume, but not around the dataset itself.
-        second_paths = [path_through(other, data) for other in (mounts if data.path == Path("/data") else undeclared)]
-        second_paths += [other.path for other in undeclared if path_through(data, other)]
-        yield from (path for path in second_paths if path and os.access(path, os.W_OK))
+        around = [path_through(other, data) for other in (mounts if data.path == Path("/data") else undeclared)]
+        parts = [other.path for other in undeclared if path_through(data, other)]
+        for path in filter(None, (data.path, *around, *parts)):
+            # What the probe cannot reach, the job cannot either.
+            with contextlib.suppress(FileNotFoundError, PermissionError):
+                if not os.statvfs(path).f_flag & os.ST_RDONLY:
+                    yield path
+
+
+def find_writable_data(mounts: list[MountEntry], paths: Paths) -> list[str]:
+    """A second way to the data counts only if the permissions at its top allow writing. No folder is searched."""
+    ways = find_ways_to_data(mounts, paths)
+    return sorted({str(path) for path in ways if is_below(path, paths.data) or os.access(path, os.W_OK)})
+
+
+def find_missing_data(devices: dict[str, int]) -> Iterator[str]:
+    """Yields the paths that show another file system than on the machine, where they have these ``devices``."""
+    for path, device in devices.items():
+        try:
+            if os.stat(path).st_dev != device:
+                yield path
+        except FileNotFoundError:
+            yield path
+        except PermissionError:  # the site keeps this part from the container's user
+            continue
+
+
+def find_gpus() -> list[str]:
+    """Leaves out the device files over which the runner has mounted /dev/null."""
+    files = glob.glob("/dev/nvidia[0-9]*") or glob.glob("/dev/dri/renderD*")
+    return sorted(file for file in files if os.stat(file).st_rdev != os.stat(os.devnull).st_rdev)
 
 
 def is_below(path: Path, folders: list[str]) -> bool:
@@ -157,20 +182,21 @@ def look(paths: Paths) -> dict[str, Any]:
         "capabilities": int(status["CapEff"], 16) | int(status["CapPrm"], 16),
         "can_gain_privileges": status.get("NoNewPrivs", "").strip() != "1",
         "mounts": [(repr(str(mount.path))[1:-1], mount.filesystem, mount.is_writable) for mount in mounts],
-        "writable_data": sorted(set(map(str, find_writable_data(mounts, paths)))),
+        "writable_data": find_writable_data(mounts, paths),
+        "ways_to_data": sorted(set(map(str, find_ways_to_data(mounts, paths)))),
         "agent_folders": sorted(set(map(str, find_agent_folders(mounts, paths)))),
         "unusable": [path for path, mode in needed_access.items() if not os.access(path, mode)],
         "variables": sorted(os.environ),
         "interfaces": list(find_interfaces()),
-        "gpus": sorted(glob.glob("/dev/nvidia[0-9]*") or glob.glob("/dev/dri/renderD*")),
+        "gpus": find_gpus(),
         "gpu_choice": {name: os.environ[name] for name in GPU_VARIABLES if name in os.environ},
         **read_limits(mounts),
     }
 
 
-def start_on_machine(paths: Paths, runner_socket: str) -> None:
+def start_on_machine(paths: Paths, runner_socket: str, devices: str) -> None:
     """Hands the runner a socket that listens on the container's loopback, for the relay, and then the report. If the
-    runner agrees, it answers with the job's command and variables."""
+    runner agrees, it answers with the job's command and variables. ``devices``: JSON for `find_missing_data`."""
     proxies = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
     for name, value in proxies.items():
         if not value:  # the runner has emptied it
@@ -180,6 +206,7 @@ def start_on_machine(paths: Paths, runner_socket: str) -> None:
     runner.connect(runner_socket)
     socket.send_fds(runner, [b"L"], [listener.fileno()])
     report = look(paths)
+    report["missing_data"] = list(find_missing_data(json.loads(devices)))
     report["digests"] = {name: digest_value(value) for name, value in os.environ.items()}
     report["proxy_passwords"] = [name for name, value in proxies.items() if URL_WITH_PASSWORD.search(value)]
     runner.sendall(json.dumps(report).encode() + b"\n")
@@ -203,7 +230,7 @@ def start_on_slurm(paths: Paths, report_file: str, promises: str, *command: str)
 
 
 def check_in_pod(paths: Paths, message_file: str) -> None:
-    writable = sorted(set(map(str, find_writable_data(read_mounts(), paths))))
+    writable = find_writable_data(read_mounts(), paths)
     if writable:
         refuse(WRITABLE_DATA.format(", ".join(writable)))
     with contextlib.suppress(OSError):

@@ -26,6 +26,8 @@ class ProbeReport(BaseModel, frozen=True, allow_inf_nan=False):
     Attributes:
         outer_root: The user outside the container who is user 0 in it.
         mounts: The path and the file system of each, and whether it is writable.
+        ways_to_data: Where the data are not mounted read-only. ``writable_data`` has those that can surely be changed.
+        missing_data: Where the machine has a disk or a share, and the container does not.
         agent_folders: Where the agent's state directory can be entered.
         unusable: The data that cannot be read, and the folders that should be writable and are not.
         gpus: Their device files. ``gpu_choice`` has the variables that choose among them.
@@ -47,5 +49,7 @@ class ProbeReport(BaseModel, frozen=True, allow_inf_nan=False):
     cpus: float
     gpus: list[str]
     gpu_choice: dict[str, str]
+    ways_to_data: list[str] = []
+    missing_data: list[str] = []
     digests: dict[str, str] = {}
     proxy_passwords: list[str] = []

@@ -51,12 +51,29 @@ class ProbeResult(BaseModel, frozen=True):
 
     def table(self) -> str:
         lines = [self.title]
-        started_with = [("engine", "", self.promises.engine), ("image", "", self.promises.image)]
+        started_with = [
+            ("result", "", self._summary() + ("; the network is not limited" if self.promises.has_network else "")),
+            ("engine", "", f"{self.promises.engine}, started as: {' '.join(self.promises.site_command)}"),
+            ("image", "", self.promises.image),
+            (
+                "from the machine",
+                "",
+                ", ".join(self.promises.site_files) or "only files that Umbel has made for the job",
+            ),
+        ]
         for topic, verdict, text in (*started_with, *self.findings):
             start = f"  {topic:<19}{verdict:<9}"
             wrapped = textwrap.wrap(text, WIDTH - len(start), break_long_words=False, break_on_hyphens=False)
             lines.append(start + f"\n{' ' * len(start)}".join(wrapped))
         return printable("\n".join(lines))
+
+    def _summary(self) -> str:
+        consequences = {"REFUSED": "jobs are refused", "FAULT": "jobs cannot work", "warning": "jobs run with warnings"}
+        for verdict, consequence in consequences.items():
+            topics = [finding.topic for finding in self.findings if finding.verdict == verdict]
+            if topics:
+                return f"{consequence}; see {', '.join(topics)}"
+        return 'no fault was found, but "listed" rows are not judged'
 
 
 def forget_result(state_dir: Path, dataset: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from umbel_operator.agent.allocation import ANY_GPU
 from umbel_operator.agent.approvals.request import ApprovalRequest, client_of
-from umbel_operator.agent.backends.container import engine, gpus
+from umbel_operator.agent.backends.container import engine, gpus, mounts
 from umbel_operator.agent.backends.container.command_line import AMD, NVIDIA
 from umbel_operator.agent.backends.container.describe import describe_container
 from umbel_operator.agent.backends.container.runner import Runner
@@ -29,6 +29,17 @@ def find_allowed_image(site: SiteFile) -> str | None:
     assert site.container is not None
     present = [*site.container.images, *engine.list_images(site.container.program)]
     return next((name for name in present if any(fnmatchcase(name, allowed) for allowed in site.policy.images)), None)
+
+
+def latest_result(site: SiteFile, state_dir: Path, dataset: str) -> ProbeResult | None:
+    """Returns what the probe has last seen of the dataset, unless the site file describes another container by now."""
+    settings = site.process or site.slurm
+    result = ProbeResult.latest(state_dir, dataset)
+    if result is None or settings is None or settings.container is None or dataset not in site.datasets:
+        return None
+    command = (settings.container.program, *settings.container.options)
+    files = mounts.name_sources(mounts.site_mounts(site.datasets[dataset], settings.app_path))
+    return result if (result.promises.site_command, result.promises.site_files) == (command, files) else None
 
 
 def gpus_to_try(site: SiteFile) -> dict[str, bool]:

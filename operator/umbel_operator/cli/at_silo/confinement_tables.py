@@ -13,10 +13,15 @@ from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.confinement.findings import Finding
 from umbel_operator.agent.confinement.in_pod import probe_end
-from umbel_operator.agent.confinement.probe_result import ProbeResult
 from umbel_operator.agent.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.upkeep.confinement import NO_DATASET, find_allowed_image, gpus_to_try, probe_container
+from umbel_operator.agent.upkeep.confinement import (
+    NO_DATASET,
+    find_allowed_image,
+    gpus_to_try,
+    latest_result,
+    probe_container,
+)
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace
 
 FAILURES = (engine.EngineError, CliError, OSError)
@@ -25,7 +30,7 @@ FAILURES = (engine.EngineError, CliError, OSError)
 def show_confinement(site: SiteFile, state_dir: Path, image: str | None) -> int:
     """Prints a table for each dataset of a silo with containers outside a cluster. Returns the exit code."""
     if site.slurm is not None and site.slurm.container is not None:
-        for result in filter(None, (ProbeResult.latest(state_dir, dataset) for dataset in site.datasets)):
+        for result in filter(None, (latest_result(site, state_dir, dataset) for dataset in site.datasets)):
             click.echo(f"\n{result.table()}\n")
         click.echo("confinement was not tried now: each batch job does that, also that of `umbel agent try`")
     if site.container is None:
@@ -40,6 +45,8 @@ def show_confinement(site: SiteFile, state_dir: Path, image: str | None) -> int:
             code, verdict = 0, "confinement was not tried, since no allowed image is on this machine; give --image"
     except FAILURES as error:
         code, verdict = 1, str(error).removeprefix(f"{engine.FIELD}: ")
+        if image and image not in verdict:
+            verdict += f". The image was {image}; --image names another"
     click.echo(f"{engine.FIELD}: {verdict}")
     return code
 
@@ -72,10 +79,9 @@ def _probe_all(site: SiteFile, state_dir: Path, image: str) -> tuple[int, str]:
 def latest_confinement(state: AgentState, request: ApprovalRequest, *, exists: bool) -> str:
     """Returns what the probe has last seen of the request's dataset; "" if that is not known. In a cluster, only the
     pod of a job that ``exists`` has it."""
-    settings = state.site.process or state.site.slurm
-    if settings is not None:
-        result = ProbeResult.latest(state.folder, request.dataset)
-        return result.table() if result and settings.container else ""
+    if state.site.process or state.site.slurm:
+        result = latest_result(state.site, state.folder, request.dataset)
+        return result.table() if result else ""
 
     async def read_pods(silo: str, place: Path | SiloNamespace) -> str:
         assert isinstance(place, SiloNamespace)

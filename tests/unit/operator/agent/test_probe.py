@@ -5,6 +5,7 @@ No GPU was at hand: `nvidia-smi` and the CDI files are stand-ins, and so is ever
 
 from __future__ import annotations
 
+import datetime
 import json
 import os
 import subprocess
@@ -27,11 +28,12 @@ from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, SPEC, Con
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.diagnosis import diagnose
 from umbel_operator.agent.confinement import probe
-from umbel_operator.agent.confinement.findings import Promises
+from umbel_operator.agent.confinement.findings import Promises, find_leaked_variables, judge
 from umbel_operator.agent.confinement.in_pod import with_probe
-from umbel_operator.agent.confinement.probe_report import probe_command
+from umbel_operator.agent.confinement.probe_report import ProbeReport, probe_command
 from umbel_operator.agent.confinement.probe_result import SLURM_REPORT, ProbeResult, collect_from_slurm
 from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.upkeep.confinement import latest_result
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="containers need Linux")
 
@@ -102,6 +104,44 @@ def test_without_an_image_nothing_is_called_good(tmp_path: Path, capsys: pytest.
 def test_check_refuses_a_file_that_the_agent_would(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert check(tmp_path, "", datasets={"ward": {"volumeClaim": "ward"}}) == 2
     assert "datasets.ward.volumeClaim" in capsys.readouterr().err
+
+
+def report_with(**seen: Any) -> ProbeReport:
+    confined = {"uid": 1000, "capabilities": 0, "can_gain_privileges": False, "interfaces": ["lo"], "gpus": []}
+    return ProbeReport(**probe.look(probe.Paths([], [])) | confined | seen)
+
+
+def test_a_privileged_job_is_not_promised_a_read_only_dataset() -> None:
+    promises = Promises(engine="podman", image="i", dataset="ward", paths=probe.Paths(["/data"], []), has_network=False)
+    findings = judge(report_with(capabilities=0x1FFFFFFFFFF), promises)  # as podman's --privileged gives
+    table = ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=findings).table()
+    assert "jobs run with warnings; see dataset, capabilities" in table
+    assert "41 of root's special rights" in table
+
+
+def test_a_switch_that_the_image_sets_too_is_no_secret() -> None:
+    variables = {"HF_HUB_DISABLE_IMPLICIT_TOKEN": "1", "HF_TOKEN": "made-up"}
+    report = report_with(digests={name: probe.digest_value(value) for name, value in variables.items()})
+    assert find_leaked_variables(report, variables, ()) == ["HF_TOKEN"]
+
+
+@pytest.mark.parametrize(
+    ("options", "dataset", "is_shown"),
+    [
+        ([], {}, True),
+        (["--network=host"], {}, False),
+        ([], {"path": "/srv/other"}, False),
+        ([], {"volumes": [{"mountPath": "/cache", "path": "/srv/cache", "readOnly": False}]}, False),
+    ],
+)
+def test_a_result_stands_only_for_the_site_file_that_was_probed(
+    options: list[str], dataset: dict[str, Any], is_shown: bool, tmp_path: Path
+) -> None:
+    promises = Promises(engine="podman", image="i", dataset="ward", paths=probe.Paths([], []), has_network=False)
+    promises = promises.model_copy(update={"site_command": ("podman",), "site_files": ("/srv/ward",)})
+    ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=[]).keep(tmp_path)
+    site = site_file(datasets={"ward": {"path": "/srv/ward"} | dataset}, process={"container": {"options": options}})
+    assert (latest_result(site, tmp_path, "ward") is not None) == is_shown
 
 
 def test_the_tightest_limit_above_a_cgroup_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

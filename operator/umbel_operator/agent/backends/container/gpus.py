@@ -9,9 +9,11 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
+import os
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from xml.etree import ElementTree
 
 import yaml
 
@@ -35,13 +37,41 @@ def find_gpus(resource: str) -> list[str]:
     return numbers
 
 
-def _ask_nvidia_smi() -> list[str]:
-    command = ["nvidia-smi", "--query-gpu=index", "--format=csv,noheader"]
+def set_apart(own: Gpus) -> tuple[Gpus, list[str]]:
+    """For Apptainer, which hands a container all GPUs or none. Returns the ``own`` ones by their UUIDs, and the device
+    files of the others. Once those are covered, CUDA counts only the rest, so a number would name the wrong GPU.
+
+    Nothing is set apart unless all of ``own`` are whole GPUs that nvidia-smi describes.
+    """
+    device_files = _read_device_files() if NVIDIA in own else {}
+    uuid_by_number = {str(number): uuid for number, uuid in enumerate(device_files)}
+    own_uuids = [uuid_by_number.get(name, name) for name in own.get(NVIDIA, ())]
+    others = [file for uuid, file in device_files.items() if uuid not in own_uuids]
+    if not others or not device_files.keys() >= set(own_uuids):
+        return own, []
+    return {**own, NVIDIA: own_uuids}, [file for file in others if os.path.exists(file)]
+
+
+def _read_device_files() -> dict[str, str]:
+    """Returns them by UUID, in the order of the GPUs' numbers. A device file's own number can differ from that."""
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=ANSWER_SECONDS)
+        described = ElementTree.fromstring(_call_nvidia_smi("-q", "-x"))
+    except ElementTree.ParseError:
+        return {}
+    return {gpu.findtext("uuid", ""): f"/dev/nvidia{gpu.findtext('minor_number')}" for gpu in described.findall("gpu")}
+
+
+def _ask_nvidia_smi() -> list[str]:
+    return [word for word in _call_nvidia_smi("--query-gpu=index", "--format=csv,noheader").split() if word.isdecimal()]
+
+
+def _call_nvidia_smi(*arguments: str) -> str:
+    """Returns "" if it is missing or fails."""
+    command = ["nvidia-smi", *arguments]
+    try:
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=ANSWER_SECONDS).stdout
     except (OSError, subprocess.SubprocessError):
-        return []
-    return [line.strip() for line in done.stdout.splitlines() if line.strip().isdecimal()]
+        return ""
 
 
 def _read_cdi_names(resource: str) -> Iterator[str]:

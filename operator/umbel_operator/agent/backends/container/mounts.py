@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from umbel_operator.agent.backends.container.spec import Mount
@@ -24,13 +25,42 @@ def dataset_mounts(dataset: SiteDataset, data_path: str | None) -> Iterator[Moun
 def inner_mounts(mounts: Sequence[Mount]) -> list[Mount]:
     """Returns a read-only mount for each disk or share that this machine has mounted below a read-only one of
     ``mounts``. Engines take those along, and leave them writable."""
-    writable = sorted(entry.path for entry in read_mounts() if entry.is_writable) if sys.platform == "linux" else []
-    targets = {mount.target for mount in mounts}
-    inner = []
+    return [Mount(inner.source, inner.target) for inner in _mounted_below(mounts) if not inner.read_only]
+
+
+def devices_of(mounts: Sequence[Mount], data_paths: Sequence[str]) -> dict[str, int]:
+    """Returns the file system that each of ``data_paths``, and each disk or share below them, has on this machine. An
+    engine with a mount table of its own may have an empty folder there."""
+    data = [mount for mount in mounts if mount.target in data_paths]
+    devices = {}
+    for mount in (*data, *_mounted_below(mounts)):
+        if any(Path(mount.target).is_relative_to(path) for path in data_paths):
+            # Only a path that ends in a slash wakes an automounter, as the engine's mount will.
+            source = os.path.join(mount.source, "") if os.path.isdir(mount.source) else mount.source
+            with contextlib.suppress(OSError):  # the engine reports a path that it cannot mount
+                devices[mount.target] = os.stat(source).st_dev
+    return devices
+
+
+def name_sources(mounts: Iterable[Mount], state_dir: Path | None = None) -> tuple[str, ...]:
+    """Names the paths of the machine for the probe's table, but for the agent's own in ``state_dir``."""
+    of_site = (mount for mount in mounts if not (state_dir and Path(mount.source).is_relative_to(state_dir)))
+    return tuple(sorted({mount.source if mount.read_only else f"{mount.source} (writable)" for mount in of_site}))
+
+
+def site_mounts(dataset: SiteDataset, app_path: Sequence[str]) -> list[Mount]:
+    """Returns each path that the site file gives to the jobs of this dataset."""
+    return [*dataset_mounts(dataset, None), *(Mount(path, path) for path in app_path)]
+
+
+def _mounted_below(mounts: Sequence[Mount]) -> Iterator[Mount]:
+    """Yields what this machine has mounted below the read-only ones of ``mounts``, unless another covers it."""
+    entries = sorted(read_mounts()) if sys.platform == "linux" else []
+    targets = [Path(mount.target) for mount in mounts]
     for mount in (mount for mount in mounts if mount.read_only):
         source = Path(os.path.realpath(mount.source))
-        for path in (path for path in writable if source in path.parents and os.path.exists(path)):
-            target = str(mount.target / path.relative_to(source))
-            if target not in targets:
-                inner.append(Mount(str(path), target))
-    return inner
+        covered = [target for target in targets if Path(mount.target) in target.parents]
+        for entry in (entry for entry in entries if source in entry.path.parents and os.path.exists(entry.path)):
+            target = mount.target / entry.path.relative_to(source)
+            if not any(target.is_relative_to(other) for other in covered):
+                yield Mount(str(entry.path), str(target), read_only=not entry.is_writable)

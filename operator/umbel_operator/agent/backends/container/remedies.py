@@ -37,6 +37,7 @@ LAST_LINES = 3
 def explain(fault: str, output: str, usual_remedy: str) -> str:
     """Returns the ``fault`` with the last lines of the engine's ``output``, and what to do."""
     lines = [line.strip() for line in output.splitlines() if line.strip() and "--help'" not in line]
+    lines = [line for line in lines if "level=warning" not in line] or lines
     remedies = (remedy for pattern, remedy in REMEDIES.items() if re.search(pattern, output, re.IGNORECASE))
     cause = f" ({printable(' '.join(lines[-LAST_LINES:])[-1000:])})" if lines else ""
     return f"{fault}{cause}; {next(remedies, usual_remedy)}"

@@ -95,19 +95,22 @@ class Runner:
         self._pull_image(abilities)
         abilities = engine.with_tried_limits(spec, abilities)
         own_gpus = self._wait_for_gpus()
+        own_gpus, other_gpus = gpus.set_apart(own_gpus) if abilities.kind == "apptainer" else (own_gpus, [])
         environment = {**spec.environment, **secrets, **command_line.gpu_variables(abilities, own_gpus)}
         promises = self._promises(abilities)
+        devices = json.dumps(mounts.devices_of(spec.mounts, spec.data_paths))
 
         with _listening(self._folder) as calls, _hosts_file(self._folder, spec) as hosts:
             all_mounts = (
                 *spec.mounts,
                 *mounts.inner_mounts(spec.mounts),
+                *_cover_devices(self._folder, other_gpus),
                 Mount(str(self._folder / SOCKET), SOCKET_INSIDE),
                 Mount(str(hosts), HOSTS),
             )
             # Docker refuses a limit above the machine's number of processors.
             spec = replace(spec, mounts=all_mounts, cpus=min(spec.cpus, os.cpu_count() or 1))
-            first = probe_command("machine", promises.paths, SOCKET_INSIDE)
+            first = probe_command("machine", promises.paths, SOCKET_INSIDE, devices)
             line = command_line.run_command(spec, abilities, user, engine.identifier_of(self._folder), first, own_gpus)
             with self._running(line, is_quiet=not spec.command) as child:
                 self._probe_and_start(child, calls, promises, environment)
@@ -177,6 +180,8 @@ class Runner:
             cpus=spec.cpus,
             memory=spec.memory,
             gpus=None if command_line.site_chooses_gpus(spec) else sum(spec.gpus.values()),
+            site_command=(spec.program, *spec.options),
+            site_files=mounts.name_sources(spec.mounts, self._state_dir),
         )
 
     def _probe_and_start(
@@ -279,6 +284,14 @@ def _receive_report(call: socket.socket) -> tuple[socket.socket, ProbeReport]:
     with socket.socket(fileno=descriptor) as listener, call.makefile("rb") as stream:
         report = ProbeReport.model_validate_json(stream.readline(MAX_BYTES))
         return listener.dup(), report
+
+
+def _cover_devices(folder: Path, files: Sequence[str]) -> list[Mount]:
+    """Returns mounts of /dev/null over these files. Apptainer mounts a device elsewhere only by way of a link."""
+    link = folder / "container.null"
+    if files and not link.is_symlink():
+        link.symlink_to(os.devnull)
+    return [Mount(str(link), file) for file in files]
 
 
 def _tell(message: str) -> None:

@@ -17,6 +17,7 @@ from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_
 from umbel_operator.agent.settings.slurm import SlurmSettings
 
 APP = "/app"
+NO_HOSTFS = "--no-mount=hostfs"  # with `mount hostfs = yes`, even --containall mounts every file system of the node
 INSIDE = ("APPTAINERENV_", "SINGULARITYENV_")
 RANK = (
     *("SLURM_PROCID", "SLURM_STEP_NUM_TASKS", "SLURM_LOCALID", "SLURM_JOB_ID", "SLURM_STEP_ID"),

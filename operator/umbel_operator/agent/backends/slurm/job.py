@@ -12,13 +12,14 @@ from umbel.common import exit_codes
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import Allocation, allocation
 from umbel_operator.agent.backends.container.command_line import APPTAINER_MOUNTS
+from umbel_operator.agent.backends.container.mounts import name_sources, site_mounts
 from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
 from umbel_operator.agent.confinement.findings import Promises
 from umbel_operator.agent.confinement.probe_report import probe_command
-from umbel_operator.agent.confinement.probe_result import SLURM_REPORT
+from umbel_operator.agent.confinement.probe_result import SLURM_REPORT, state_directory_of
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.outlet.routes import through_outlet
 from umbel_operator.agent.settings.site import SiteFile
@@ -169,22 +170,27 @@ class SlurmJob:
             binds = container.binds(slurm, self.folder, self.site.datasets[self.client.dataset], first=self.first)
             options = [f"--bind={bind}" for bind in binds]
             options += [f"--bind={self.earlier_state}:{self.earlier_state}:ro"] if self.earlier_state else []
-            options = options if self.first else [*container.writable(slurm, self.folder), *options]
-            words = words if self.first else self._after_probe(words)
+            if not self.first:
+                options = [container.NO_HOSTFS, *container.writable(slurm, self.folder), *options]
+                words = self._after_probe(words)
             return container.command(slurm, self.client.image, options, words, self._prefixes)
         return words
 
     def _after_probe(self, command: list[str]) -> list[str]:
         """Returns the command that probes a rank's container, and then becomes ``command``."""
+        assert self.slurm.container is not None
         share = self._allocation
+        dataset = self.site.datasets[self.client.dataset]
         promises = Promises(
             engine="Slurm",
             image=self.client.image,
             dataset=self.client.dataset,
-            paths=container.probed_paths(self.folder, self.site.datasets[self.client.dataset]),
+            paths=container.probed_paths(self.folder, dataset),
             has_network=True,
             cpus=share.tasks * share.cpus_per_task,
             memory=int(share.memory or 0),
+            site_command=(self.slurm.container.program, *self.slurm.container.options),
+            site_files=name_sources(site_mounts(dataset, self.slurm.app_path), state_directory_of(self.folder)),
         )
         report_file = str(self.folder / SLURM_REPORT)
         return probe_command("slurm", promises.paths, report_file, promises.model_dump_json(), *command)
