@@ -60,6 +60,18 @@ def test_best_and_last_weights_are_never_averaged(
 
 
 @pytest.mark.parametrize("command", ["simulate", "run"])
+def test_masks_hide_which_round_a_script_has_chosen_itself(command: str, tmp_path: Path) -> None:
+    """A server that learned the rounds would leave out the fourth silo. It still learns of the fifth one's loss."""
+    study = Study(tmp_path, [1] * 5)
+    for silo, epoch in zip(study.data, "1113", strict=False):
+        study.mark(silo, f"best-{epoch}")
+    spec = {"rounds": {"total": 9, "quorum": 4}, "privacy": {"secureAggregation": "Quorum"}}
+    run = getattr(study, command)("closing_trainer.py", "{data}", "itself", **spec)
+    assert (run.outcome, run.model["level"].item()) == ("Complete", pytest.approx(1.5))
+    assert OF_THE_OTHERS in "\n".join(run.warnings)
+
+
+@pytest.mark.parametrize("command", ["simulate", "run"])
 def test_a_failure_after_the_loop_is_called_that(command: str, tmp_path: Path) -> None:
     study = Study(tmp_path, [1])
     (study.folder / "train.py").write_text(FAILS_AT_ITS_END)

@@ -9,6 +9,7 @@ from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.gains import compute_gains
 from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
+from umbel.common.closing import disclose_under_masks
 from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
@@ -20,8 +21,7 @@ MASKED = "masked"  # the codec in the header of a masked update
 
 # The only fields that are copied into what the server gets.
 PLAIN_EVALUATION_FIELDS = ("job_uid", "round", "attempt", "epoch", "columns")
-CLOSING_FIELDS = ("closing", "best_round", "by_trainer")  # a trainer chooses its best round by pooled metrics
-PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", *CLOSING_FIELDS, "lost_rounds")
+PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", "closing", "by_trainer", "lost_rounds")
 
 
 def mask_update(
@@ -71,6 +71,7 @@ def mask_update(
         metrics.pop(TRAINING_LOSS, None)  # it was measured for the strategy, and is no metric of the job
     _store_metrics(silo, pb.SumContext.TRAINING_METRICS, task, model_digest, context.cohort[silo.silo], metrics)
     fields = {name: getattr(header, name) for name in PLAIN_UPDATE_FIELDS}
+    fields["best_round"] = disclose_under_masks(header.best_round, by_trainer=header.by_trainer)
     return pb.UpdateHeader(**fields, length=8 * words.length, codec=MASKED), blocks
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from umbel.client.reporting.explanations import refused, too_few_for_results
 from umbel.common.baselines import ALONE, INITIAL, BaselineMetrics, select_baselines
+from umbel.common.closing import disclose_under_masks
 from umbel.core.coordinator import Coordinator
 from umbel.core.evaluation_sums import describe_evaluation
 from umbel.core.global_model import Arrival, GlobalModel
@@ -53,6 +54,7 @@ class AnswerHandler:
         self._silos = silos
         self._complain = complain
         self._needs_scalars = bool(server.strategy.scalars)
+        self._has_masks = spec.privacy.secure_aggregation is not None
         self._min_examples = spec.privacy.min_examples * spec.results.by_silo
 
     def update(self, task: SimulatedTask, silo: str, received: ReceivedReplies | None, place: int) -> None:
@@ -77,6 +79,9 @@ class AnswerHandler:
         planned = trained.planned[place]
         gradients = trained.gradients[place]
         notes = trained.notes.get(place, NO_NOTES)
+        best_round = notes.best_round
+        if best_round and self._has_masks:
+            best_round = disclose_under_masks(best_round, by_trainer=notes.by_trainer)
         event = ev.UpdateArrived(
             silo,
             EPOCH,
@@ -91,7 +96,7 @@ class AnswerHandler:
             notes.resumed,
             notes.closing,
             columns=notes.columns,
-            best_round=notes.best_round,
+            best_round=best_round,
             by_trainer=notes.by_trainer,
         )
         self.arriving = trained.states[place]

@@ -83,7 +83,7 @@ class TrainerRun(ScriptRun):
         self.is_capped = False
         self.without_validation = ""
         self.best = BestWeights()
-        self._closes_by_itself = False  # the closing round is the trainer's, and not from a call of `exchange`
+        self._closes_by_itself = False  # the closing weights come from a trainer's setting, and not from the script
         self._final_validation: Validated | None = None  # until it is sent
         self._repeats_round = bool(client.resumed and not client.resumed.at_top)
         if client.resumed:
@@ -126,7 +126,7 @@ class TrainerRun(ScriptRun):
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
             # The trainer may have loaded its best or averaged weights at its end.
             if self._client.task.plain_mean:
-                self._closes_by_itself = True
+                self._closes_by_itself = bool(self.closes_by)
                 self._run_closing_round({})
             else:
                 self._client.remark("unsent", NO_CLOSING)
