@@ -31,6 +31,8 @@ EXAMPLE_PRIVACY: Final = "example-privacy"
 CENSUS: Final = "metric-census"
 # Since 0.7.0. Under DP-SGD it answers a repeated task with the same noisy result; see `umbel.rounds.budget`.
 FREE_REPEATS: Final = "free-repeats"
+# Since 0.7.0. It can keep its working directory with its state; see `umbel.common.kept_files`.
+KEEPS_FILES: Final = "keeps-files"
 
 # ---- In Welcome: what the server does
 

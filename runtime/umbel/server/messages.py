@@ -33,6 +33,7 @@ REFUSALS = {  # reason -> (message, permanent)
     "INT4": ("the job's spec.compression has Int4, which this client does not know; update it, or use Int8", True),
     "ALGORITHM": ("the job's algorithm has client-side logic, which this client lacks; update it", True),
     "INITIAL_VALIDATION": ("this client cannot run a script with spec.evaluation.initial; update it", True),
+    "KEEP_FILES": ("the job has spec.app.keepFiles, which this client would ignore; update it to Umbel 0.7", True),
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "
         "it and its agent, or give `umbel client` the manifest with --privacy",

@@ -16,6 +16,7 @@ from umbel.common.protocol_features import (
     ENCODED_MODELS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
+    KEEPS_FILES,
     MODEL_DIFFERENCES,
 )
 from umbel.core.task_batch import JoinedJob
@@ -33,6 +34,7 @@ TRAINING_FEATURES = (
     ALGORITHMS,
     COUNTS_PARTICIPATIONS,
     INITIAL_VALIDATION,
+    KEEPS_FILES,
 )  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 

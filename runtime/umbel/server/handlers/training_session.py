@@ -20,6 +20,7 @@ from umbel.common.protocol_features import (
     FREE_REPEATS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
+    KEEPS_FILES,
     MODEL_DIFFERENCES,
     ZSTD,
 )
@@ -97,6 +98,8 @@ class TrainingSession(MemberSession):
             return "INITIAL_VALIDATION"
         if BOUND.holds(self._job.spec) and COUNTS_PARTICIPATIONS not in hello.features:
             return "PARTICIPATIONS"
+        if self._job.spec.app.keep_files and KEEPS_FILES not in hello.features:
+            return "KEEP_FILES"
         return None
 
     def _delay(self) -> float | None:
