@@ -86,6 +86,7 @@ def test_the_folder_has_the_whole_model_and_names_no_silo(run: umbel.Run) -> Non
     assert json.loads((folder / "data.json").read_text()) == {"classes": ["ash", "beech"]}
     card = (folder / "README.md").read_text()
     assert all(words in card for words in ("after round 2", "| loss | 0.25 |", "no differential privacy"))
+    assert "Warning" not in card
     assert not any(b"uppsala" in file.read_bytes() for file in folder.iterdir())
 
 
@@ -107,7 +108,8 @@ def test_the_card_has_the_privacy_spent(run: umbel.Run) -> None:
 
 def test_a_simulation_without_a_record_still_has_its_seed(run: umbel.Run) -> None:
     Path("run/model.record.json").unlink()
-    assert values_in(run.export("served"))["offset"] == [7]
+    with pytest.warns(UserWarning, match="no model.record.json beside the model"):
+        assert values_in(run.export("served"))["offset"] == [7]
 
 
 @pytest.mark.parametrize(
@@ -132,10 +134,12 @@ def test_an_edit_that_shows_in_no_tensor_is_named(run: umbel.Run) -> None:
     edit("job/trained.py", "/ 8", "/ 32")
     with pytest.warns(UserWarning, match=r"has changed since the training \('trained.py'\)"):
         run.export("served")
+    assert "code has changed between the training and this export" in Path("served/README.md").read_text()
 
 
 def test_options_that_cannot_be_used_are_refused(run: umbel.Run) -> None:
     assert "give --model" in refusal("job")
+    assert "is a model; name its run's directory" in refusal("run/model.safetensors")
     assert "cannot be read" in refusal("job", "--model", "job/job.yaml")
     assert "leave one of them out" in refusal("run", "--best", "--model", "run/model.safetensors")
     assert "has no adapter" in refusal("run", "--merge")
@@ -154,7 +158,8 @@ def test_private_parameters_need_a_silos_own_file() -> None:
     commands.umbel("export", "job", "--model", f"{state}/model.safetensors", "-o", "served")
     assert values_in("served") == {"body": [2], "head": [2, 2, 2], "offset": [5]}
     assert not any(b"uppsala" in file.read_bytes() for file in Path("served").iterdir())
-    assert values_in(run.export("best", model=f"{state}/best-personal.safetensors"))["head"] == [1, 1, 1]
+    with pytest.warns(UserWarning, match="no best-personal.record.json"):
+        assert values_in(run.export("best", model=f"{state}/best-personal.safetensors"))["head"] == [1, 1, 1]
     edit("job/trained.py", "ctx.seed", "8")
     assert "other values" in refusal("job", "--model", f"{state}/model.safetensors")
 
@@ -178,3 +183,14 @@ def test_the_code_gets_the_preparation_of_the_file() -> None:
     save_file({"weights": np.ones(2)}, "model.safetensors", {"features": '["age", "arm"]', "prepared": prepared})
     commands.umbel("export", "job", "--model", "model.safetensors", "-o", "served")
     assert json.loads(Path("served/data.json").read_text())["scaler"] == {"mean": [50, 1], "scale": [4, 1]}
+
+
+def test_a_simulation_says_where_a_script_has_saved_its_files() -> None:
+    write_job(Path("job"), SCRIPT, args=["job/job.yaml"])
+    assert "files   run/silos/uppsala/state/umbel-work" in commands.umbel("simulate", "job", "--out", "run")
+
+
+def test_a_simulation_says_that_clients_share_their_directory() -> None:
+    write_job(Path("job"), CLIENT, config={"heads": 1})
+    edit("job/job.yaml", "  app:\n", "  app:\n    keepFiles: true\n")
+    assert "keeps no files by silo" in commands.umbel("simulate", "job", "--out", "run")

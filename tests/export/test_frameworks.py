@@ -31,6 +31,47 @@ def train(model, batches):
         torch.optim.SGD(model.parameters(), 0.1).step()
 app = umbel.torch.federate(network, train, lambda model, _: {"loss": loss(model)}, lambda ctx: ([(x, x)], [(x, x)]))
 """
+LIGHTNING = (
+    TORCH.replace("model = network()", "")
+    + """
+import lightning.pytorch as pl
+class Module(pl.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.layers = network()
+    def training_step(self, batch):
+        return loss(self.layers)
+    def validation_step(self, batch):
+        self.log("val_loss", loss(self.layers))
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), 0.1)
+model = Module()
+"""
+)
+LIGHTNING_SCRIPT = """
+rows = torch.utils.data.DataLoader(x, 4)
+trainer = pl.Trainer(max_epochs=2, accelerator="cpu", logger=False, enable_checkpointing=False)
+umbel.script.attach(trainer).fit(model, rows, rows)
+"""
+JAX = """
+import numpy as np
+x = np.eye(4, dtype="float32")
+def loss(kernel, bias):
+    return ((x @ kernel + bias - 1) ** 2).mean()
+"""
+JAX_CLIENT = """
+import jax
+def initial(key):
+    return {"layer": {"kernel": jax.numpy.eye(4), "bias": jax.numpy.zeros(4)}}
+def train(parameters, batches):
+    for _ in batches:
+        gradients = jax.grad(lambda tree: loss(**tree["layer"]))(parameters)
+        parameters = jax.tree.map(lambda value, gradient: value - 0.1 * gradient, parameters, gradients)
+    return parameters
+def evaluate(parameters, batches):
+    return {"loss": loss(**parameters["layer"])}
+app = umbel.jax.federate(initial, train, evaluate, lambda ctx: ([(x, x)], [(x, x)]))
+"""
 KERAS = """
 import keras, numpy as np
 x = np.eye(4, dtype="float32")
@@ -84,6 +125,8 @@ app = umbel.transformers.federate(lambda: BertForSequenceClassification(config),
 """
 JOBS = {  # what the job and its user share, the rest of the job, and the arguments of `loss`
     "torch": (TORCH, TORCH_CLIENT, "model"),
+    "lightning": (LIGHTNING, LIGHTNING_SCRIPT, "model.layers"),
+    "jax": (JAX, JAX_CLIENT, "parameters['layer.kernel'], parameters['layer.bias']"),
     "keras-script": (KERAS, KERAS_SCRIPT, "model"),
     "keras-client": (KERAS, KERAS_CLIENT, "model"),
     "sklearn": (SKLEARN, SKLEARN_CLIENT, "parameters"),

@@ -12,7 +12,6 @@ from rich.console import Console
 from umbel.cli import streams
 from umbel.cli.options import OUT, Manifest
 from umbel.cli.programs import print_result, table_options
-from umbel.client.environment import workdir
 from umbel.client.ranks.place import MAX_LOCAL_RANKS
 from umbel.common import exit_codes
 from umbel.errors import CliError
@@ -42,6 +41,7 @@ from umbel.runner.progress import (
 )
 from umbel.runner.remote import hosting
 from umbel.runner.reporting import scaling
+from umbel.runner.saved_files import describe_saved_files
 from umbel.runner.supervisor import RunResult
 
 
@@ -298,12 +298,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     personal = run.personal_best
     if personal:
         click.echo(f"        measured on each silo's own model, {short(personal)}")
-    saved = [folder for silo in job.spec.silos if (folder := run.silo_state(silo.name) / workdir.NAME).exists()]
-    if saved:
-        others = ", and likewise for the other silos" if len(saved) > 1 else ""
-        click.echo(f"files   {short(saved[0])} (what the code has saved{others})")
-        if not job.spec.app.keep_files:
-            click.echo("        a silo's pod keeps such files only with spec.app.keepFiles")
+    for line in describe_saved_files(run, job):
+        click.echo(line)
     click.echo(f"report  {short(run.report)}")
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 

@@ -42,6 +42,7 @@ from umbel.runner.progress import (
     measured,
 )
 from umbel.runner.reporting import scaling
+from umbel.runner.saved_files import describe_simulated_files
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
 from umbel.runner.simulated.simulation import SimulationResult, simulate
 from umbel.runner.simulated.simulation_checkpoints import plan_to_resume
@@ -186,6 +187,8 @@ def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResu
     personal = run.personal_best
     if personal:
         click.echo(f"        measured on each silo's own model, {short(personal)}")
+    for line in describe_simulated_files(run, plan.job):
+        click.echo(line)
     click.echo(f"report  {short(run.report)}")
     if ended.outcome == "Stopped":
         click.echo(f"Continue with: umbel simulate --resume {quoted(short(run.path))}", err=True)

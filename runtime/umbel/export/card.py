@@ -19,6 +19,10 @@ from umbel.sdk.data_names import DataNames, divisors_of
 
 CARD = "README.md"
 DATA = "data.json"
+CHANGED_CODE = (
+    "**Warning:** the job's code has changed between the training and this export. If that has changed a setting such "
+    "as `lora_alpha` or an activation, this is another model than the one that the metrics below measure."
+)
 MEANINGS = {
     "features": "the input columns, in their order",
     "classes": "the name of each output, by its position",
@@ -29,7 +33,11 @@ MEANINGS = {
 
 def write_card(folder: Path, source: Source, saved: SavedModel) -> None:
     lines = [f"# {source.job.metadata.name}", "", f"This folder holds {saved.content}.", ""]
+    if source.list_changed_code():  # the card does not name the files, which might be called after silos
+        lines += [CHANGED_CODE, ""]
     lines += ["## Load it", "", "```python", 'folder = "."  # the path of this folder', *saved.loading, "```", ""]
+    if saved.advice:
+        lines += [saved.advice, ""]
     lines += [f"It was written with {', '.join(map(_with_version, saved.packages))}.", ""]
     data = _describe_data(source.names)
     if data:

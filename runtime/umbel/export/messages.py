@@ -48,9 +48,11 @@ class SavedModel:
         content: Completes the sentence "This folder holds …".
         loading: Lines of Python that load it, given its path as ``folder``.
         packages: The distributions that these lines need.
+        advice: What else the card says about loading it.
     """
 
     content: str
     loading: list[str]
     packages: list[str]
     warnings: list[str] = field(default_factory=list)
+    advice: str = ""

@@ -22,6 +22,11 @@ from umbel.sdk.data_names import DataNames, listed, names_in, names_of_file
 from umbel.sdk.model_file import ModelFile, ModelFileError
 from umbel.tensors.layout import matches
 
+NO_RECORD = (
+    "there is no {} beside the model, so nothing shows that the code and its settings are those of the training; with "
+    "another setting, such as lora_alpha, this is another model"
+)
+
 
 @dataclass(frozen=True)
 class Source:
@@ -48,13 +53,17 @@ class Source:
         """Relative paths start at the job's folder in an image, and at the user's own folder in a local run."""
         return self.code if self.record and self.record.get("madeBy") == HUB else Path.cwd()
 
+    def list_changed_code(self) -> list[str]:
+        """Returns the files that differ from the training's. One that is gone cannot have built the model."""
+        digests = (self.record or {}).get("code", {})
+        return [name for name, old in digests.items() if digest_of(self.code / name) not in (old, "")]
+
     def list_warnings(self) -> list[str]:
         record = self.record or {}
-        warnings = []
+        warnings = [] if self.record else [NO_RECORD.format(locate_record(self.model).name)]
         if record.get("outcome") in ("Failed", "Stopped"):
             warnings.append(f"the job is {record['outcome']}, and this is its model after round {record['round']}")
-        # A file that is gone cannot have built the model.
-        changed = [name for name, old in record.get("code", {}).items() if digest_of(self.code / name) not in (old, "")]
+        changed = self.list_changed_code()
         if changed:
             warnings.append(
                 f"the code has changed since the training ({listed(changed)}); the tensors still fit, but with another "
@@ -65,6 +74,8 @@ class Source:
 
 def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
     """``path``: a run's directory, a manifest, or a folder with a job.yaml. Raises UmbelError."""
+    if path.suffix == ".safetensors":
+        raise ExportError(f"{path}: is a model; name its run's directory, or its manifest with --model {path}")
     manifest = manifest_path(path)
     job = load(manifest)
     if job.spec.app.program or job.spec.analysis:
@@ -88,8 +99,8 @@ def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
 def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
     if run is None:
         raise ExportError(
-            f"{path}: is a job, and not the directory of a run; name a run, or give --model the file that "
-            f"`umbel model get` has written{' with --best' if best else ''}"
+            f"{path}: is a job, and not the directory of a run; name a run, or give --model the model's file, "
+            f"which `umbel model get{' --best' if best else ''}` fetches from a hub"
         )
     if not run.model.exists():
         raise ExportError(f"{path}: has no model; export a run that has ended after at least one round")

@@ -37,6 +37,11 @@ LOADERS = {
     "QUESTION_ANS": peft.AutoPeftModelForQuestionAnswering,
     "FEATURE_EXTRACTION": peft.AutoPeftModelForFeatureExtraction,
 }
+ADVICE = (
+    "Keep the arguments of this call, since an adapter's folder cannot store them. transformers may report that the "
+    "base lacks a head, which is harmless: the adapter brings it. For `pipeline` or a model server, ask for an export "
+    "with `--merge`."
+)
 # Keys of a config that change no prediction, or that loading sets by itself.
 NO_OPTIONS = ("architectures", "dtype", "label2id", "transformers_version", "use_cache", "vocab_size")
 
@@ -70,7 +75,7 @@ def save_adapter(request: ExportRequest, model: Any, processor: Any) -> SavedMod
     unused = sorted(model.peft_config.keys() - {adapter})
     warnings = [f"the adapter {name!r} is not active, and is left out" for name in unused]
     content = f"an adapter of peft, which needs the base model `{location}`"
-    return SavedModel(content, call.format_lines("model") + processor_lines, PACKAGES, warnings)
+    return SavedModel(content, call.format_lines("model") + processor_lines, PACKAGES, warnings, ADVICE)
 
 
 def _save_active_adapter(model: Any, folder: Path) -> str:

@@ -29,8 +29,8 @@ BEGUN_AGAIN = (
     "lags behind the others; set a per_device_train_batch_size that fits"
 )
 NO_VALIDATION = (
-    "the Trainer does not evaluate while it trains, so the rounds have no metrics; give it an eval_dataset, and set "
-    "eval_strategy='epoch'"
+    "the Trainer does not evaluate while it trains, so only a later call of `evaluate` gives metrics; for those of "
+    "each round, set eval_strategy='epoch', which needs an eval_dataset"
 )
 
 
