@@ -27,6 +27,7 @@ from umbel_operator.hub.silos.participants import SiloStatus, named
 ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
 BEFORE_PLACEMENT = (reasons.NO_REPORT, "WaitingForCertificate", "WaitingForServer", "Suspended", "Pending")
 ON_ITS_WAY = (*BEFORE_PLACEMENT, "StillPending", "Submitting", "Starting")
+WORTH_A_WAIT = (*ON_ITS_WAY, "DatabaseUnreachable")  # the agent tries a database again by itself
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,7 @@ def starting_silos(job: FederatedJob, silos: list[SiloStatus]) -> frozenset[str]
     if not job.spec.approval_wait_seconds:
         return frozenset()
     approved = (silo for silo in silos if silo.member and silo.reason != reasons.NO_REPORT)
-    return frozenset(silo.participant.name for silo in approved if silo.ready or silo.reason in ON_ITS_WAY)
+    return frozenset(silo.participant.name for silo in approved if silo.ready or silo.reason in WORTH_A_WAIT)
 
 
 # ---- approvals

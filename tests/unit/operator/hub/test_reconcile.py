@@ -83,6 +83,8 @@ def told_queued(world: World) -> list[frozenset[str]]:
     [
         *((reason, True) for reason in ("WaitingForCertificate", "Pending", "StillPending", "Running")),
         *((reason, False) for reason in ("Unschedulable", "ImagePullBackOff", "CrashLoopBackOff", "Queued")),
+        ("DatabaseUnreachable", True),
+        ("SnapshotFailed", False),
     ],
 )
 def test_the_server_is_told_which_clients_are_starting(reason: str, is_awaited: bool) -> None:
