@@ -43,6 +43,8 @@ def read_only_connection(url: str, password: str | None) -> Iterator[Connection]
         if is_lost or BUSY.search(str(cause)) or str(getattr(cause, "sqlstate", "")).startswith(TEMPORARY_STATES):
             raise SnapshotError(f"the query was broken off: {quote(cause, password)}", is_temporary=True) from None
         remedy = "write one SELECT that this account may run"
+        if ";" in quote(cause, password):  # PostgreSQL runs it as a subquery, where even a comment cannot follow one
+            remedy += ", and nothing after its semicolon"
         raise SnapshotError(f"the database refuses the query: {quote(cause, password)}; {remedy}") from None
     finally:
         connection.invalidate()  # closes it without reading the remaining rows

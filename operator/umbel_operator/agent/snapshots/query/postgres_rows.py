@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import functools
+import zoneinfo
 from collections.abc import Iterator
 from typing import Any
 
 import pyarrow as pa
 
+from umbel_operator.agent.snapshots.messages import SnapshotError
 from umbel_operator.agent.snapshots.query.parquet_sink import ANY_DECIMAL
 
 # These change only how values are written. The time zone stays, since it decides what a query's dates mean.
@@ -35,8 +38,9 @@ class PostgresRows:
         # With binary results, the server takes only a single statement.
         columns = connection.execute(f"SELECT * FROM {self._subquery} LIMIT 0", binary=True).description or ()
         self.names: list[str] = [column.name for column in columns]
-        zone = str(connection.info.timezone).replace("Etc/UTC", "UTC")
-        by_name = TYPES | {"timestamptz": pa.timestamp("us", zone)}
+        # psycopg's own `timezone` is UTC for a zone that Python does not know, which would move rows to another day.
+        self._zone: str = connection.info.parameter_status("TimeZone").removeprefix("posix/").replace("Etc/UTC", "UTC")
+        by_name = TYPES | {"timestamptz": pa.timestamp("us", self._zone)}
         by_oid = {connection.adapters.types[name].oid: type_ for name, type_ in by_name.items()}
         self._types = [by_oid.get(column.type_code, pa.string()) for column in columns]
 
@@ -52,4 +56,14 @@ class PostgresRows:
             yield from map(bytes, copy)
 
     def types(self) -> list[pa.DataType]:
+        """Returns the types for Parquet. Raises SnapshotError."""
+        if pa.timestamp("us", self._zone) in self._types and not _is_portable_zone(self._zone):
+            remedy = "add one like ?options=-ctimezone=Europe/Berlin to the url, or set format: csv"
+            raise SnapshotError(f"the session's time zone {self._zone} is no zone's name that Parquet knows; {remedy}")
         return self._types
+
+
+@functools.cache
+def _is_portable_zone(name: str) -> bool:
+    """Whether every reader of the file takes the name for the same zone."""
+    return name == "UTC" or name in zoneinfo.available_timezones() - {"localtime"}

@@ -97,6 +97,22 @@ def test_an_analysis_reads_them(query: Query, tmp_path: Path, format: str) -> No
     np.testing.assert_equal(batch, {"dose": [2.125, np.nan], "died": [1, np.nan], "days": [93, np.nan]})
 
 
+@pytest.mark.parametrize("zone", ["2", "UTC-2"])
+def test_a_zone_without_a_name_moves_no_row_to_another_day(
+    server: postgres.Postgres, password: Path, tmp_path: Path, zone: str
+) -> None:
+    def take_in(zone: str, text: str, format: str) -> Any:
+        return take(tmp_path, f"{server.url}?options=-ctimezone={zone}", text, format, password_file=str(password))
+
+    after_midnight = "SELECT '2020-06-01 00:30+02'::timestamptz AS seen"
+    assert "?options=-ctimezone=Europe/Berlin" in take_in(zone, after_midnight, "parquet").message
+    assert take_in(zone, "SELECT 1 AS ward", "parquet").rows == 1
+    for snapshot in (take_in(zone, after_midnight, "csv"), take_in("Africa/Cairo", after_midnight, "parquet")):
+        with Table.open(tmp_path / snapshot.file, {"seen": {"date": True}}) as table:
+            (batch,) = table.batches()
+        assert batch["seen"].tolist() == [(date(2020, 6, 1) - date(1970, 1, 1)).days]
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -104,6 +120,7 @@ def test_an_analysis_reads_them(query: Query, tmp_path: Path, format: str) -> No
         ("SELECT nextval('counter')", "in a read-only transaction"),
         ("DELETE FROM typed RETURNING id", "write one SELECT"),
         ("SELECT 1; SELECT 2", "write one SELECT"),
+        ("SELECT 1; -- done", "nothing after its semicolon"),
         ("SELECT 1 / (5 - n) FROM generate_series(1, 9) n", "division by zero"),
         ("SELECT * FROM typed WHERE false", "returns no rows"),
         ("SELECT * FROM typed a, typed b", "two columns named 'id'"),
