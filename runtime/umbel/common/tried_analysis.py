@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 PREFIX = "umbel-tried-analysis: "
+NOT_READ = "not read"  # the fact that names what else is in the table's folder
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from umbel.tables.dates import date_text
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import TableError
 from umbel.tables.notation import plain
+from umbel.tables.parts import describe_unread
 from umbel.tables.reading import reading
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import Block, is_numeral
@@ -100,7 +101,9 @@ class TableOverview:
     def of_file(cls, path: Path, settings: TableSettings, shown: int) -> TableOverview:
         """The columns on offer, each as numbers if it can be read so. Raises TableError."""
         with reading(path):
-            path = file_at(path, settings)
+            given = path
+            path = file_at(given, settings)
+            unread = describe_unread(given, path, settings)
         with reading(path):
             local = {name: settings.local_name(DeclaredColumn(name, name)) for name in settings.columns or ()}
             source = source_of(path, list(dict.fromkeys(local.values())), settings)
@@ -121,7 +124,7 @@ class TableOverview:
                         summary.add_values(_numbers(block, local[summary.name], marks, totals), shown)
             if not settings.all_records:
                 totals.check()
-        return cls(source.facts | settings.facts | marks.facts, rows, summaries)
+        return cls(source.facts | settings.facts | marks.facts | unread, rows, summaries)
 
 
 def _numbers(block: Block, name: str, marks: DecimalMarks, totals: TotalsRowCheck | None = None) -> Values:

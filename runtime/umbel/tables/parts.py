@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from umbel.common.tried_analysis import NOT_READ
 from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 
@@ -15,6 +16,8 @@ PART = re.compile(r"part[-._]\d")
 NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
 TEXT_FORMATS = ("csv", "tsv")
 TEXT_SUFFIXES = (".csv", ".tsv", ".gz")
+UNREADABLE_COMPRESSIONS = (".bz2", ".xz", ".zst", ".lz4", ".snappy", ".deflate", ".br")
+MOST_UNREAD = 5  # names that are shown
 
 
 class Parts(NamedTuple):
@@ -26,12 +29,12 @@ class Parts(NamedTuple):
 
 def find_parts(folder: Path, settings: TableSettings) -> Parts:
     """Returns the files of a folder and its partitions that could be parts; see `is_one_table`."""
-    files = list(_list_files(folder))
+    files = [entry for entry in _list_entries(folder) if not entry.is_dir()]
     # Hive leaves an empty file for a task without rows.
     bare = {file for file in files if not file.suffix and file.is_file() and file.stat().st_size}
     parquet = {file for file in files if file.suffix.lower() == ".parquet"}
     bare_parquet = set(filter(_starts_as_parquet, bare))
-    text = {file for file in files if file.suffix.lower() in TEXT_SUFFIXES}
+    text = {file for file in files if file.suffix.lower() in TEXT_SUFFIXES or _is_packed_text(file)}
     is_declared_text = bool(text) and settings.format in TEXT_FORMATS
     is_parquet = bool(parquet or bare_parquet) and not is_declared_text
     parts = parquet if is_parquet else text
@@ -56,6 +59,18 @@ def list_table_files(path: Path, settings: TableSettings) -> list[Path]:
     return find_parts(path, settings).files if path.is_dir() else [path]
 
 
+def describe_unread(given: Path, table: Path, settings: TableSettings) -> dict[str, str]:
+    """Returns a fact with what else is in the folder ``given``, of which ``table`` is read. It could be more rows."""
+    if not given.is_dir():
+        return {}
+    folders = {folder for folder in (table, *table.parents) if folder.is_relative_to(given) and folder.is_dir()}
+    entries = {entry for folder in folders for entry in _list_entries(folder)}
+    unread = sorted(entries - folders - set(list_table_files(table, settings)))
+    names = [f"{entry.relative_to(given)}{'/' if entry.is_dir() else ''}" for entry in unread[:MOST_UNREAD]]
+    more = f", and {len(unread) - MOST_UNREAD:,} more" if len(unread) > MOST_UNREAD else ""
+    return {NOT_READ: ", ".join(names) + more} if unread else {}
+
+
 def read_partition(part: Path) -> dict[str, str]:
     """Returns the columns that a part's relative path gives, like ``year=2020/part-0.csv``."""
     pairs = (folder.split("=", 1) for folder in part.parent.parts)
@@ -68,14 +83,22 @@ def unlike_parts(first: Path, other: Path, what: str) -> TableError:
     )
 
 
-def _list_files(folder: Path) -> Iterator[Path]:
+def _list_entries(folder: Path) -> Iterator[Path]:
+    """Yields the files and the other subfolders of a folder and its partitions, except hidden ones."""
     for entry in folder.iterdir():
         if entry.name[0] in "._":
             continue
-        if not entry.is_dir():
+        if "=" in entry.name and entry.is_dir():
+            yield from _list_entries(entry)
+        else:
             yield entry
-        elif "=" in entry.name:
-            yield from _list_files(entry)
+
+
+def _is_packed_text(file: Path) -> bool:
+    """Whether it is like ``part-1.csv.bz2``, and not also there unpacked. Such a part must not be left out."""
+    unpacked = file.with_suffix("")
+    is_packed = file.suffix.lower() in (".zip", *UNREADABLE_COMPRESSIONS)
+    return is_packed and unpacked.suffix[1:].lower() in TEXT_FORMATS and not unpacked.exists()
 
 
 def _starts_as_parquet(path: Path) -> bool:

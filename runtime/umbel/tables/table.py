@@ -27,7 +27,7 @@ from umbel.tables.expressions import UndefinedValue, evaluate
 from umbel.tables.later_columns import LaterColumns
 from umbel.tables.local_values import check_mapped_columns, converter_of
 from umbel.tables.parquet import ParquetFile
-from umbel.tables.parts import PART, find_parts, is_one_table, list_table_files
+from umbel.tables.parts import PART, describe_unread, find_parts, is_one_table, list_table_files
 from umbel.tables.person_numbers import PERSON, PersonNumbers
 from umbel.tables.reading import reading
 from umbel.tables.readstat import ReadstatFile, readstat_format
@@ -72,7 +72,7 @@ class Table:
         self.close = weakref.finalize(self, self._store.close)
         try:
             with reading(self.path):
-                self.facts = self._parse()
+                self.facts = self._parse() | describe_unread(path, self.path, settings)
             self.check_unchanged()
         except BaseException:
             self.close()
@@ -248,6 +248,8 @@ def file_at(path: Path, settings: TableSettings) -> Path:
     if len(tables) == 1:
         return file_at(path / tables[0], settings)
     setting = f"set `format: {'parquet' if parts.is_parquet else 'csv'}`"
+    if tables and settings.format == "parquet" and not parts.is_parquet:
+        raise TableError("TableUnreadable", f"`format` is parquet, but the folder has no Parquet file; {setting}")
     if tables:
         could_be_parts = {path / name for name in tables} <= set(parts.files)
         remedy = "name one file" + (f", or {setting} if they are the parts of one table" if could_be_parts else "")

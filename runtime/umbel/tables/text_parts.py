@@ -12,7 +12,7 @@ import pyarrow as pa
 from umbel.tables.archives import bytes_of
 from umbel.tables.columns import key
 from umbel.tables.errors import TableError
-from umbel.tables.parts import list_table_files, read_partition, unlike_parts
+from umbel.tables.parts import UNREADABLE_COMPRESSIONS, list_table_files, read_partition, unlike_parts
 from umbel.tables.reading import reading
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import Block, positions
@@ -77,6 +77,8 @@ def _open_parts(folder: Path, wanted: Sequence[str], settings: TableSettings) ->
     for path in list_table_files(folder, settings):
         part = path.relative_to(folder)
         with reading(part):
+            if path.suffix.lower() in UNREADABLE_COMPRESSIONS:
+                raise TableError("TableUnreadable", "has a compression that is not supported; unpack it, or use gzip")
             if path.suffix == ".gz" and path.with_suffix("").exists():
                 raise TableError("TableAmbiguous", "is also there unpacked, so its rows would count twice; remove one")
             with bytes_of(path) as file:

@@ -62,12 +62,33 @@ def test_a_partition_is_a_column_whether_or_not_its_files_have_it(tmp_path):
         ({"part-1.csv": "id;dose\n3;7\n"}, {}, "have different delimiters"),
         ({"part-0.csv.gz": FIRST}, {}, "would count twice"),
         ({"part-1.csv": SECOND}, {"lastRow": 2}, "`lastRow` cannot count"),
+        ({"part-1.csv.bz2": SECOND}, {}, "part-1.csv.bz2: has a compression that is not supported"),
+        ({"b.csv": SECOND, "c.csv.zst": SECOND}, {"format": "csv"}, "c.csv.zst: has a compression"),
+        ({"b.csv": SECOND}, {"format": "parquet"}, "the folder has no Parquet file"),
     ],
 )
 def test_a_fault_names_its_part(tmp_path, other, settings, fault):
     write(tmp_path, {"part-0.csv": FIRST, **other})
     with pytest.raises(TableError, match=fault):
         read(tmp_path, **settings)
+
+
+@pytest.mark.parametrize(
+    ("files", "unread"),
+    [
+        ({"part-0.csv": FIRST, "_SUCCESS": ""}, None),
+        ({"part-0.csv": FIRST, "2021/part-0.csv": SECOND, "2022/part-0.csv": SECOND}, "2021/, 2022/"),
+        ({"doses.csv": FIRST, "old.csv.bz2": ""}, "old.csv.bz2"),
+        ({"year=1/part-0.csv": FIRST, "year=2/part-0.txt": SECOND}, "year=2/part-0.txt"),
+        ({"export.csv/a.csv": FIRST, "export.csv/b.json": "", "README": ""}, "README, export.csv/b.json"),
+        ({"doses.csv": FIRST} | dict.fromkeys("abcdefg", ""), "a, b, c, d, e, and 2 more"),
+    ],
+)
+def test_what_is_not_read_is_named(tmp_path, files, unread):
+    write(tmp_path, files)
+    with Table.open(tmp_path, {"dose": {}}) as table:
+        assert (table.rows, table.facts.get("not read")) == (2, unread)
+    assert TableOverview.of_file(tmp_path, TableSettings(), 3).facts.get("not read") == unread
 
 
 def test_a_further_part_is_a_change(tmp_path):
