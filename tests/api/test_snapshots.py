@@ -7,6 +7,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -24,8 +25,8 @@ from umbel_operator.agent.audit.store import RecordFolder
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.policy import ALLOWED
-from umbel_operator.agent.snapshots import on_demand, pod_objects, state
-from umbel_operator.agent.trials.in_pod import trial_pod
+from umbel_operator.agent.snapshots import abandoned, on_demand, pod_objects, state
+from umbel_operator.agent.trials.in_pod import run_in_pod, trial_pod
 from umbel_operator.agent.trials.trial import Trial
 from umbel_operator.agent.upkeep import stopping, uninstall
 
@@ -152,7 +153,7 @@ async def test_a_query_ends_with_a_denial_and_with_the_agent(namespace: Namespac
     await stopping.stop_pods(namespace.agent, namespace.name, namespace.site, [request_of(client())], float("inf"))
     until(namespace.is_empty, "the end of the query without an agent")
     await silo.until(namespace.new_pods)
-    labels = {on_demand.ON_DEMAND_IN: "hospital-a"}
+    labels = {pod_objects.ON_DEMAND_IN: "hospital-a"}
     of_killed_trial = pod_objects.PodObjects("trial-1-snapshot", namespace.name, labels, namespace.site, "named")
     await namespace.agent.create(of_killed_trial.network_policy())
     await namespace.agent.create(of_killed_trial.claim())
@@ -161,7 +162,7 @@ async def test_a_query_ends_with_a_denial_and_with_the_agent(namespace: Namespac
 
 
 async def test_a_trial_has_a_claim_of_its_own(
-    namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    api: Api, namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("UMBEL_AGENT_IMAGE", json.dumps({"name": IMAGE, "pullPolicy": "Never", "pullSecrets": []}))
     trial = Trial(client(), namespace.site, TrialRequest({}, "hospital-a", False), print, print)
@@ -173,7 +174,47 @@ async def test_a_trial_has_a_claim_of_its_own(
         assert claim["metadata"]["name"] in pod
         assert "omop" not in pod
         assert not await namespace.silo.backend.known(), "the agent would remove it as an orphan"
+
+        # Whoever deletes the pod of a killed trial thereby deletes its snapshot.
+        with_own_rights = kube.Kube.from_kubeconfig(api.kubeconfig)
+        running = asyncio.create_task(run_in_pod(with_data, with_own_rights, namespace.name))
+        try:
+            owners = await asyncio.to_thread(
+                until, lambda: namespace.objects(kube.PVC)[0]["metadata"].get("ownerReferences"), "the claim's owner"
+            )
+        finally:
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            await with_own_rights.close()
+        assert [(owner["kind"], owner["name"]) for owner in owners] == [("Pod", NAME)]
     until(namespace.is_empty, "the end of the snapshot")
+
+
+@pytest.mark.parametrize("killed_during", ["the query", "the trial"])
+async def test_the_agent_removes_what_a_killed_trial_has_left(
+    api: Api, namespace: Namespace, monkeypatch: pytest.MonkeyPatch, killed_during: str
+) -> None:
+    trial = Trial(client(), namespace.site, TrialRequest({}, "hospital-a", False), print, print)
+    labels = {pod_objects.ON_DEMAND_IN: "hospital-a"}
+    left = pod_objects.PodObjects(f"{NAME}-snapshot", namespace.name, labels, namespace.site, "named")
+    pod = left.pod(AgentImage(IMAGE), state.request_for(left.database))
+    if killed_during == "the trial":
+        pod = trial_pod(trial, namespace.name, None)
+    sweep_tomorrow = (namespace.agent, namespace.name, "hospital-a", time.time() + 86_400)
+    for obj in (left.network_policy(), left.claim(), pod):
+        await namespace.agent.create(obj)
+        await abandoned.remove_in_cluster(*sweep_tomorrow)
+    assert namespace.objects(kube.PVC), "the trial waits, or runs"
+
+    where = (pod["metadata"]["name"], "-n", namespace.name, "--subresource=status")
+    api.kubectl("patch", "pod", *where, "--type=merge", "-p", json.dumps({"status": {"phase": "Succeeded"}}))
+    await namespace.silo.backend.remove_abandoned_snapshots()
+    assert namespace.objects(kube.PVC), "its command may still be reading the output"
+
+    monkeypatch.setattr(abandoned, "ABANDONED_SECONDS", 0.0)
+    await namespace.silo.backend.remove_abandoned_snapshots()
+    until(namespace.is_empty, "the end of the snapshot")
+    assert not await namespace.agent.list(kube.POD, namespace.name)
 
 
 async def test_check_and_an_agent_without_its_image(namespace: Namespace, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,6 +28,7 @@ from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER
 
 SWEEP_SECONDS = 300.0
+TRIAL_SWEEP_SECONDS = 60.0
 TOKEN_LOOK_SECONDS = 60.0
 RENEWAL_RETRY_SECONDS = 20.0  # so that silos are back soon after a hub, however long it was unreachable
 STUCK_SECONDS = 600.0
@@ -89,6 +90,8 @@ class Agent:
         ]
         if self._lateness:
             loops.append(self._show_lateness)
+        if any(dataset.database for dataset in self._context.site.datasets.values()):
+            loops.append(self._remove_abandoned_snapshots_regularly)
         if self._context.record:
             loops.append(self._context.record.keep_saving)
         self._tasks = [asyncio.create_task(_keep_running(loop)) for loop in loops]
@@ -227,6 +230,13 @@ class Agent:
         for name in set(names_in_silo) - listed - self._names_at_hub:
             logs.info("nothing at the hub asks for it any more", client=name)
             self._update_worker(name, None)
+
+    async def _remove_abandoned_snapshots_regularly(self) -> None:
+        """Needs no hub, as trials do not."""
+        while True:
+            with contextlib.suppress(BackendError):  # the next sweep tries again
+                await self._context.backend.remove_abandoned_snapshots()
+            await asyncio.sleep(TRIAL_SWEEP_SECONDS)
 
     # ---- the silo itself
 

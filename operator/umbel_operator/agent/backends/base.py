@@ -52,6 +52,10 @@ class Backend(Protocol):
         """Returns how many trials of `umbel agent try` take a client's turn now."""
         ...
 
+    async def remove_abandoned_snapshots(self) -> None:
+        """Removes the snapshots of trials that were killed."""
+        ...
+
     async def watch(self, changed: Callable[[str], None]) -> None:
         """Runs forever, and calls ``changed`` with the name of each client that has changed."""
         ...

@@ -6,4 +6,5 @@ query/       that program, which alone needs the extra `database`
 on_disk      runs it as a process, on one machine and on Slurm
 pod_objects  the pod that runs it on Kubernetes, with its claim and its NetworkPolicy: pure
 on_demand    runs it while the administrator waits, for a trial or a check
+abandoned    removes the snapshots that killed trials have left
 """

@@ -18,17 +18,15 @@ from umbel_operator.agent.audit import audit_record, entries
 from umbel_operator.agent.audit.store import RecordStore
 from umbel_operator.agent.backends.kubernetes.backend import find_agent_image
 from umbel_operator.agent.backends.kubernetes.client_snapshot import SNAPSHOT_OF
-from umbel_operator.agent.backends.kubernetes.manifests import TRIAL
 from umbel_operator.agent.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import ADD_LOCATION
-from umbel_operator.agent.snapshots import on_disk, pod_objects
+from umbel_operator.agent.snapshots import abandoned, on_disk, pod_objects
 from umbel_operator.agent.snapshots.messages import INTERRUPTED, Outcome, SnapshotFault, SnapshotRequest, TakenSnapshot
+from umbel_operator.agent.snapshots.pod_objects import ON_DEMAND_IN, SUFFIX
 from umbel_operator.agent.snapshots.state import database_of, request_for, with_snapshot
 from umbel_operator.agent.trials.trial import Trial
 
-ON_DEMAND_IN = "umbel.dev/snapshot-in"  # a label of the objects, with the silo's name
-SUFFIX = "-snapshot"
 CHECKED_ROWS = 10
 LOOK_SECONDS = 0.25
 POD_START_SECONDS = 180  # how long a check waits for its pod to start
@@ -91,19 +89,15 @@ async def check_sources(site: SiteFile, cluster: Namespace | None = None) -> lis
 
 async def remove_abandoned_snapshots(api: kube.Kube, namespace: str, silo: str) -> None:
     """Removes what killed trials and checks have left in a cluster. Raises ApiError or AccessError."""
-    for policy in await api.list(kube.NETWORK_POLICY, namespace, selector=f"{ON_DEMAND_IN}={silo}"):
-        name = policy["metadata"]["name"]
-        # A claim stays as long as a pod names it.
-        for pod in await api.list(kube.POD, namespace, selector=f"{TRIAL}={name.removesuffix(SUFFIX)}"):
-            await api.delete(kube.POD, pod["metadata"]["name"], namespace)
-        await _delete_objects(api, namespace, name)
+    for name in await abandoned.list_on_demand(api, namespace, silo):
+        await abandoned.delete_with_trial(api, namespace, name)
 
 
 async def remove_snapshots_of(api: kube.Kube, namespace: str, silo: str, job_uids: Collection[str]) -> None:
     """Also stops a query that still runs, and needs no agent. Raises ApiError or AccessError."""
     for claim in await api.list(kube.PVC, namespace, selector=f"{SILO}={silo},{SNAPSHOT_OF}"):
         if claim["metadata"]["labels"].get(JOB_UID) in job_uids:
-            await _delete_objects(api, namespace, claim["metadata"]["name"])
+            await abandoned.delete_objects(api, namespace, claim["metadata"]["name"])
 
 
 def _columns_in_file(table: TableSettings) -> list[str]:
@@ -150,7 +144,7 @@ async def _query_in_pod(
         await api.delete(kube.POD, name, namespace)
         yield outcome
     finally:
-        await _delete_objects(api, namespace, name)
+        await abandoned.delete_objects(api, namespace, name)
 
 
 async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, tell: Callable[[str], None]) -> Outcome:
@@ -173,9 +167,3 @@ async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, 
             last_obstacle = obstacle
         await asyncio.sleep(4 * LOOK_SECONDS)
     return INTERRUPTED
-
-
-async def _delete_objects(api: kube.Kube, namespace: str, name: str) -> None:
-    """The NetworkPolicy goes last, because what is abandoned is found by it."""
-    for kind in (kube.POD, kube.PVC, kube.NETWORK_POLICY):
-        await api.delete(kind, name, namespace)

@@ -20,6 +20,8 @@ from umbel_operator.agent.snapshots.state import SnapshotState
 from umbel_operator.conditions import find, seconds
 
 SNAPSHOT = "umbel.dev/snapshot"  # a label of all three objects, which is unique to them
+ON_DEMAND_IN = "umbel.dev/snapshot-in"  # a label of those of a trial or a check, with the silo's name
+SUFFIX = "-snapshot"  # of their name
 DATASET = "umbel.dev/dataset"  # annotations
 AGENT_RUN = "umbel.dev/agent-run"
 CONTAINER = "snapshot"

@@ -18,6 +18,7 @@ from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.confinement.in_pod import probe_waiting, with_probe
 from umbel_operator.agent.federatedclient import CLIENT, SILO, ServerAddress
 from umbel_operator.agent.settings.site_datasets import STATE
+from umbel_operator.agent.snapshots.pod_objects import SUFFIX
 from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
 
 CONTAINER = "client"
@@ -40,9 +41,12 @@ async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
     try:
         await api.create(no_connections(name, namespace))
         uid = (await api.create(pod))["metadata"]["uid"]
-        # If this command is killed, the policy still goes when somebody deletes the pod, and no sooner.
-        owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid}
-        await api.patch(kube.NETWORK_POLICY, name, namespace, {"metadata": {"ownerReferences": [owner]}})
+        # If this command is killed, the policy and a snapshot still go when somebody deletes the pod, and no sooner.
+        owned = {"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid}]}}
+        await api.patch(kube.NETWORK_POLICY, name, namespace, owned)
+        if trial.site.datasets[trial.client.dataset].volume_claim == name + SUFFIX:
+            for kind in (kube.PVC, kube.NETWORK_POLICY):
+                await api.patch(kind, name + SUFFIX, namespace, owned)
         return await _follow(trial, api, namespace)
     finally:
         await api.delete(kube.POD, name, namespace, grace_seconds=1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -37,6 +38,7 @@ from umbel_operator.agent.federatedclient import (
 from umbel_operator.agent.plan import ClientPlan, Object
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
+from umbel_operator.agent.snapshots import abandoned
 from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.names import AGENT_MANAGER, short_hash
 
@@ -181,6 +183,9 @@ class KubernetesBackend:
 
     async def count_trials(self) -> int:
         return await _translated(count_trial_pods(self._api, self._namespace, self._silo))
+
+    async def remove_abandoned_snapshots(self) -> None:
+        await _translated(abandoned.remove_in_cluster(self._api, self._namespace, self._silo, time.time()))
 
     async def watch(self, changed: Callable[[str], None]) -> None:
         await _gather([self._watch(kind, changed) for kind in (kube.DEPLOYMENT, kube.POD)])

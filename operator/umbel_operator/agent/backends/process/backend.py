@@ -28,6 +28,7 @@ from umbel_operator.agent.backends.process.process_client import (
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.plan import ClientPlan
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots import abandoned
 
 POLL_SECONDS = 1.0
 ENGINE_UNUSABLE = "ContainerEngineUnusable"
@@ -59,6 +60,10 @@ class ProcessBackend:
     async def count_trials(self) -> int:
         with translated():
             return len(await asyncio.to_thread(self._directory.running_trials))
+
+    async def remove_abandoned_snapshots(self) -> None:
+        with translated():
+            await asyncio.to_thread(abandoned.remove_on_disk, self._directory.path)
 
     async def watch(self, changed: Callable[[str], None]) -> None:
         before: dict[str, object] = {}

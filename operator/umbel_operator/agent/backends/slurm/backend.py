@@ -29,6 +29,7 @@ from umbel_operator.agent.confinement.probe_result import collect_from_slurm
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.plan import ClientPlan
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.snapshots import abandoned
 from umbel_operator.names import short_hash
 
 LOOK_SECONDS = 5.0  # how often the clients' folders are checked
@@ -92,6 +93,10 @@ class SlurmBackend:
     async def count_trials(self) -> int:
         with translated():
             return len(await asyncio.to_thread(self._directory.running_trials))
+
+    async def remove_abandoned_snapshots(self) -> None:
+        with translated():
+            await asyncio.to_thread(abandoned.remove_on_disk, self._directory.path)
 
     async def watch(self, changed: Callable[[str], None]) -> None:
         before: dict[str, object] = {}
