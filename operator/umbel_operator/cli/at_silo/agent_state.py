@@ -206,7 +206,7 @@ def _find(
             return found
         if backend or state_dir:
             place = state_dir or "a default state directory"
-            raise CliError(f"no agent has run in {place} since Umbel 0.4; give the agent's --site and --state-dir")
+            raise CliError(f"no agent has run in {place} and noted its site file there; give --site and --state-dir")
 
     async def in_cluster() -> finding.FoundAgent:
         api = _connect(kubeconfig, context)
