@@ -5,6 +5,8 @@ Umbel sums: the noise is fixed, and so large that adding an exact sum changes no
 on the data has gone around the noise. The same code therefore works with release 0.6.0:
 
     PYTHONPATH=<its runtime>:tests python -m neighbors.observing FOLDER < datasets.json
+
+Under secure aggregation the masks are zero, so that the messages show all that a sum could have of a silo.
 """
 
 from __future__ import annotations
@@ -35,23 +37,26 @@ from umbel.common.processes.child import StartedProcess
 from umbel.job import load, resolve
 from umbel.privacy.noise import Noise
 from umbel.report import page, records
+from umbel.secure_aggregation import masks
 from umbel.server.job_server import JobServer
 from umbel.server.options import Options
 from umbel.server.starting_state import StartingState
-from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.server.telemetry.logs import Log
 from umbel.tensors.layout import Layout
 from umbel.wire import pki
+from umbel.wire import umbel_pb2 as pb
 from umbel.wire.registry import transport_for
 
 try:
     from umbel.client.connection.training_member import TrainingMember
     from umbel.client.privacy.protection import Protection
     from umbel.client.usercode.user_code import UserCode
+    from umbel.server.storage.checkpoint_store import CheckpointStore
 except ModuleNotFoundError:  # release 0.6.0
     from umbel.client.protection import Protection
     from umbel.client.training_member import TrainingMember
     from umbel.client.usercode.remote import UserCode
+    from umbel.server.storage.checkpoint import CheckpointStore
 
 HUGE = 2.0**80
 ROUNDS = 2
@@ -92,7 +97,9 @@ def observe_members(folder: Path, datasets: list[dict[str, Any]]) -> dict[str, A
     return seen
 
 
-def observe(folder: Path, unit: str, apps: dict[str, umbel.Client], model: dict, **spec: Any) -> dict[str, Any]:
+def observe(
+    folder: Path, unit: str, apps: dict[str, umbel.Client], model: dict, *, masked: bool = False, **spec: Any
+) -> dict[str, Any]:
     budget = {"unit": unit, "epsilon": 4, "delta": 1e-6, "clip": 1}
     spec |= {
         "app": {"client": "unused:app"},
@@ -102,10 +109,20 @@ def observe(folder: Path, unit: str, apps: dict[str, umbel.Client], model: dict,
         "privacy": {"differentialPrivacy": budget, "minCohort": 1, "allowSmallCohort": True, "minExamples": 2},
         "silos": silo_entries(apps, "data"),
     }
+    if masked:
+        spec["privacy"] |= {"secureAggregation": "Everyone", "minCohort": len(apps)}
     (folder / "server").mkdir(parents=True)
     (folder / "job.yaml").write_text(json.dumps(job_manifest("neighbors", spec, namespace="default")))
-    with patch.object(Noise, "normal", _fixed_noise):
-        return asyncio.run(_run_job(folder, apps, model))
+    with patch.object(Noise, "normal", _fixed_noise), patch.object(masks, "MaskStreams", ZeroMasks):
+        seen = asyncio.run(_run_job(folder, apps, model))
+    if masked:  # the steps of a sum run beside a task, so the clock decides on their order
+        seen["messages"] = {silo: sorted(messages) for silo, messages in seen["messages"].items()}
+    return seen
+
+
+class ZeroMasks(masks.MaskStreams):
+    def __init__(self, _masks: object, long_numbers=()) -> None:
+        super().__init__([], long_numbers)
 
 
 def _fixed_noise(noise: Noise, count: int, *stream: object) -> np.ndarray:
@@ -117,14 +134,14 @@ async def _run_job(folder: Path, apps: dict[str, umbel.Client], model: dict) -> 
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(apps) + 4))  # each client keeps a thread
     log = io.StringIO()
     server = _make_server(folder, model, Log(log))
-    messages: list[str] = []
+    messages: dict[str, list[str]] = {silo: [] for silo in apps}
     async with asyncio.TaskGroup() as parties:
         serving = parties.create_task(server.serve())
         while not (folder / "endpoints.json").exists():  # noqa: ASYNC110 - a file has no event
             await asyncio.sleep(0.01)
         url = json.loads((folder / "endpoints.json").read_text())["federation"]
         for silo, app in apps.items():
-            parties.create_task(_make_client(folder, silo, app, url, messages).run())
+            parties.create_task(_make_client(folder, silo, app, url, messages[silo]).run())
     assert serving.result() == "Complete", log.getvalue()
     return _collect(folder, server, log.getvalue()) | {"messages": messages}
 
@@ -160,7 +177,8 @@ def _make_client(folder: Path, silo: str, app: umbel.Client, url: str, messages:
         return Recording(await transport_for(url).connect(url, credentials, SERVER_NAME), messages)
 
     process = Process(ClientSetup("unused:app", silo, str(state), "data"), partial(_start_in_thread, app))
-    return TrainingMember(UserCode(process, state), connect, protection=Protection(folder / "job.yaml", silo, state))
+    protection = Protection(folder / "job.yaml", silo, state, credentials)
+    return TrainingMember(UserCode(process, state), connect, protection=protection)
 
 
 async def _start_in_thread(app: umbel.Client, setup: ClientSetup, connection: socket.socket, shared) -> StartedProcess:
@@ -185,7 +203,8 @@ class Recording:
         return Recording(await self._inner.session(), self._messages)
 
     async def send(self, message) -> None:
-        self._messages.append(text_format.MessageToString(message))
+        if not message.HasField("heartbeat"):  # only the clock decides on those
+            self._messages.append(text_format.MessageToString(_without_secrets(message)))
         await self._inner.send(message)
 
     async def get_model(self, request, into):
@@ -199,6 +218,24 @@ class Recording:
     async def put_update(self, header, frames):
         self._messages += [text_format.MessageToString(header), *[frame.hex() async for frame in frames()]]
         return await self._inner.put_update(header, frames)
+
+
+def _without_secrets(message: pb.ClientMessage) -> pb.ClientMessage:
+    """Returns a copy without a secure sum's keys, shares and signatures, which are new in every run."""
+    copy = pb.ClientMessage.FromString(message.SerializeToString())
+    step = copy.sum
+    match step.WhichOneof("step"):
+        case "keys":
+            keys = pb.SiloKeys.FromString(step.keys.keys)
+            for name in ("mask_key", "seal_key", "seed_digest"):
+                keys.ClearField(name)
+            step.keys.CopyFrom(pb.SignedKeys(keys=keys.SerializeToString()))
+        case "confirm":
+            step.confirm = b""
+        case "shares" | "reveal" as name:
+            shares = getattr(step, name).of
+            shares.update({silo: bytes(len(share)) for silo, share in shares.items()})
+    return copy
 
 
 def _collect(folder: Path, server: JobServer, log: str) -> dict[str, Any]:

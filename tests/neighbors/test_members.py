@@ -5,18 +5,14 @@ The pairs keep what the manual says is not hidden: the number of examples, and t
 
 from __future__ import annotations
 
-import json
 import math
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from neighbors.earlier_release import list_differences_in_0_6
 from neighbors.observing import list_differences, observe_members
-from released import releases
 
 ORDINARY = {"step": 0.001, "spread": 0.001, "metrics": {"accuracy": 0.7, "score": 0.2, "loss": 1.0}, "labels": [0, 1]}
 EMPTY = {"step": 0.0, "spread": 0.0, "metrics": {}, "labels": [0, 0]}
@@ -49,14 +45,7 @@ def test_one_member_changes_nothing_that_is_published(ordinary, tmp_path_factory
 
 @pytest.mark.process
 def test_release_0_6_fails_this_test(tmp_path: Path) -> None:
-    runtime = releases.taken_from(releases.HERE / "53a4aca3", "runtime", tmp_path)
-    differences = subprocess.run(
-        [sys.executable, "-m", "neighbors.observing", tmp_path],
-        input=json.dumps([[ORDINARY] * 3, [ORDINARY, ORDINARY, EMPTY]]),
-        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(runtime), str(releases.HERE.parent)])},
-        stdout=subprocess.PIPE,
-        text=True,
-        check=True,
-    ).stdout
+    datasets = [[ORDINARY] * 3, [ORDINARY, ORDINARY, EMPTY]]
+    differences = list_differences_in_0_6("neighbors.observing", datasets, tmp_path)
     for leak in ("/history/1/noise/accuracy", "/history/1/best", "/history/0/bytesUp"):
         assert leak in differences
