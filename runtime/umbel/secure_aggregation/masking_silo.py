@@ -165,13 +165,13 @@ class MaskingSilo:
             silo_sum.receive_shares(step.your_shares.of, step.census)
             # Metrics are sent at once. An update or an answer goes through `mask` when it is ready.
             if open_sum.metrics is not None:
-                # They stayed pending until now, because a dropout before this step makes the sum begin again.
-                if self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
-                    del self.pending_metrics[open_sum.context.kind]
                 yield from self._mask_metrics(open_sum, silo_sum, open_sum.metrics.reducer)
         elif kind == "survivors":
             signature = silo_sum.confirm(step.survivors.names)
             self._check_survivors(open_sum, silo_sum)
+            # Metrics stay pending until now, because a dropout before this step can make their sum begin again.
+            if open_sum.metrics is not None and self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
+                del self.pending_metrics[open_sum.context.kind]
             yield {"confirm": signature}
         elif kind == "signatures":
             shares = silo_sum.reveal(step.signatures.of)

@@ -22,6 +22,8 @@ class MetricSum(ServerSum):
 
     With its key shares, each silo sends a masked list of the metrics that it has (see `census`). The masks of these
     lists cancel only if all arrive. So if a silo drops out between keys and shares, the sum begins again without it.
+    It also does if a later dropout may have left a gain with too few silos. Nothing has been unmasked by then, and the
+    new census tells which gains are left.
     """
 
     def __init__(
@@ -35,11 +37,14 @@ class MetricSum(ServerSum):
         super().__init__(context, send, now, patience)
         self._names = JobTerms.of(job).sent_metrics
         self._min_cohort = job.spec.privacy.min_cohort
+        self.tick(now)
+
+    def _start(self, context: pb.SumContext, now: float) -> None:
         self._layout: MetricWords | None = None
         self._total = np.zeros(0, np.uint64)
         self._incomplete: dict[str, bytearray] = {}  # the chunks of each silo's vector so far
         self._summed: set[str] = set()  # the silos whose vectors are in the total
-        self.tick(now)
+        super()._start(context, now)
 
     def take(self, silo: str, step: pb.SumStep, now: float) -> None:
         if step.WhichOneof("step") == "words" and self.collects_from(silo) and silo not in self._summed:
@@ -89,8 +94,10 @@ class MetricSum(ServerSum):
             self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
-            if len(self._summed) < self._layout.min_survivors:  # the silos would refuse
-                return self.fail()
+            if len(self._summed) < self._layout.min_survivors:  # the silos would refuse to unmask this sum
+                self.drop(self.present - self._summed)
+                self._restart_without_dropouts(now)
+                return self.tick(now)
             self.close(self._summed, now)
 
     def _keep_to_earlier_survivors(self) -> None:

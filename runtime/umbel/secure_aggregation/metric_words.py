@@ -7,7 +7,8 @@ A metric gets words only if ``minCohort`` silos would have it after the worst dr
 value of one silo. `umbel.secure_aggregation.census` finds out how many have it.
 
 The gains of spec.results.compareWith come last, each only if five silos have it. Reckoning with the worst dropout would
-leave most small federations without any. Instead the silos refuse to unmask a sum with fewer than ``min_survivors``.
+leave most small federations without any. Instead the silos refuse to unmask a sum with fewer than ``min_survivors``,
+and the server then begins a new sum with those that are left.
 """
 
 from __future__ import annotations
