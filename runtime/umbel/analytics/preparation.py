@@ -107,10 +107,12 @@ def _scaling(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         if silos_with_values < ctx.min_cohort:
             fault = f"fewer than spec.privacy.minCohort ({ctx.min_cohort}) silos have values of {name!r}"
             raise ProgramError(f"{fault}; remove it from spec.data.features")
-    centers = first["sums"] / first["counts"]
+    # A trial has no thresholds, so it may lack a feature. Its mean and deviation are then 0, which scales nothing.
+    centers = first["sums"] / np.maximum(first["counts"], 1)
     second = silos.sum("moments", centers=centers.tolist())
-    shifts = second["sums"] / second["counts"]
-    variances = np.maximum(second["squares"] / second["counts"] - shifts**2, 0.0)
+    counts = np.maximum(second["counts"], 1)
+    shifts = second["sums"] / counts
+    variances = np.maximum(second["squares"] / counts - shifts**2, 0.0)
     return {"means": centers + shifts, "deviations": np.sqrt(variances)}
 
 
@@ -127,7 +129,8 @@ def _class_counts(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
             unit = "examples" if rows < ctx.min_examples else "persons"
             fault = f"the class {name!r} has fewer {unit} than spec.privacy.minExamples ({ctx.min_examples})"
             raise ProgramError(f"{fault}; merge it with another one, or add silos")
-    return {"classCounts": counts, "classWeights": counts.sum() / (len(counts) * counts)}
+    weights = counts.sum() / (len(counts) * np.maximum(counts, 1))  # only a trial can lack a class
+    return {"classCounts": counts, "classWeights": weights}
 
 
 def _settings(config: Mapping[str, Any]) -> Prepare:

@@ -82,7 +82,7 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
         workdir.enter(own_directory)
         if spec.prepare is not None and not spec.prepare.from_model:
             say("spec.prepare: this silo prepares from its own rows; in the job, the rows of all silos count")
-        plan = prepared(plan, state, str(folder or state), say)
+        plan = prepared(plan, state, str(folder or state), say, alone=True)
         app = loader.load(spec.app.reference, request.paths)
         if not isinstance(app, ScriptClient):
             gpus.check(state)

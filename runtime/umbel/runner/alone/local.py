@@ -63,7 +63,7 @@ def with_simulated_trials(run: RunDirectory, plan: SimulationPlan, note: Note) -
     def train(silo: Silo, folder: Path) -> BaselineMetrics:
         digest = start_digest(plan.dataset_for(silo.name).path)
         with (folder / LOG).open("w", encoding="utf-8") as log, contextlib.redirect_stdout(log), imports_from(source):
-            own_plan = prepared(leave_others_out(plan, silo.name), folder, source, say)
+            own_plan = prepared(leave_others_out(plan, silo.name), folder, source, say, alone=True)
             training = train_alone(load(plan.job.spec.app.reference, [source]), own_plan, folder)
         write_alone_model(folder / trial_messages.MODEL, training, digest.result())
         return training.last

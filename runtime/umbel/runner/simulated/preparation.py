@@ -20,26 +20,33 @@ from umbel.server.programs.preparation import keep_result, kept_result, result_o
 from umbel.simulation.settings import SimulationPlan
 
 
-def prepared(plan: SimulationPlan, state: Path, source: str, note: Callable[[str], None]) -> SimulationPlan:
+def prepared(
+    plan: SimulationPlan, state: Path, source: str, note: Callable[[str], None], *, alone: bool = False
+) -> SimulationPlan:
     """Returns the plan with the preparation's result. A simulation that is resumed finds it in ``state``.
 
-    Raises CliError, LoadError, InitialModelError or ModelUriError.
+    ``alone``: it is a silo's trial. Raises CliError, LoadError, InitialModelError or ModelUriError.
     """
     if plan.job.spec.prepare is None:
         return plan
     result = kept_result(state)
     if result is None:
-        asks = preparation.asks(plan.job.spec)
-        result = keep_result(state, _ask(plan, source, note) if asks else result_of_model(plan.job, [Path(source)]))
+        if preparation.asks(plan.job.spec):
+            result = keep_result(state, _ask(plan, source, note, alone=alone))
+        else:
+            result = keep_result(state, result_of_model(plan.job, [Path(source)]))
     return replace(plan, job=preparation.with_result(plan.job, result))
 
 
-def _ask(plan: SimulationPlan, source: str, note: Callable[[str], None]) -> str:
+def _ask(plan: SimulationPlan, source: str, note: Callable[[str], None], *, alone: bool) -> str:
     if plan.population > MAX_SILOS:
         raise CliError(f"spec.prepare: its sums need every client, and at most {MAX_SILOS}; simulate fewer")
     spec = preparation.program_job(plan.job).spec
     names = [silo.name for silo in spec.silos] if plan.silos else map(plan.name, range(plan.population))
     datasets = {name: plan.dataset_for(name) for name in names}
+    # A trial releases nothing, and thresholds would keep the smallest silos out of a gain. Other programs than the
+    # usual one may compute with them, and keep them.
+    has_thresholds = not alone or spec.app.program != preparation.USUAL_APP["program"]
     silos = [
         QuestionContext(
             name,
@@ -48,8 +55,8 @@ def _ask(plan: SimulationPlan, source: str, note: Callable[[str], None]) -> str:
             spec.seed,
             spec.analysis_json(),
             tables.of_dataset({name: dict(dataset.table or {})}, name),
-            spec.privacy.min_examples,
-            spec.privacy.min_cohort,
+            spec.privacy.min_examples if has_thresholds else 0,
+            spec.privacy.min_cohort if has_thresholds else 0,
         )
         for name, dataset in datasets.items()
     ]
