@@ -23,6 +23,7 @@ WORDS = {
     "Image": ("image", "A package with the job's code and all software that it needs."),
     "Site file": ("site file", "The rules that this silo's administrator has set for all jobs."),
     "Terms": ("terms", "The settings of a job that this silo approves, and that its client follows."),
+    "Trial": (" trial", "A run of the job's code on this silo's data alone, which the administrator starts."),
     "Noise": ("noise", "Random numbers that are added to values for good, to hide what one row or person contributes."),
     "Masks": (
         "mask",

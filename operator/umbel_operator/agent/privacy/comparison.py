@@ -5,14 +5,14 @@ from __future__ import annotations
 from umbel.common.baselines import ALONE, INITIAL, count_needed_silos
 from umbel.privacy.terms import JobTerms
 
-BASELINES = {ALONE: "the model of a trial that it has shared", INITIAL: "the initial model"}
+BASELINES = {ALONE: "the one that this silo has trained alone in a trial", INITIAL: "the initial model"}
 
 
 def describe_comparison(terms: JobTerms, silo: str) -> str:
     """Returns "" if the silo sends nothing for it."""
     if terms.comparison is None or terms.only_evaluates(silo):
         return ""
-    baselines = " and ".join(words for name, words in BASELINES.items() if name in terms.comparison.baselines)
+    baselines = ", and from ".join(words for name, words in BASELINES.items() if name in terms.comparison.baselines)
     needed = count_needed_silos(terms.min_cohort, by_silo=terms.by_silo)
     if terms.by_silo:
         who_sees = "This silo's own values for these models are published under its name."
@@ -23,7 +23,8 @@ def describe_comparison(terms: JobTerms, silo: str) -> str:
     else:
         who_sees = "The hub's server sees this silo's own values for these models."
     return (
-        f"With each evaluation, this silo tells for each metric how far the job's model is from {baselines}, and "
-        f"whether it is better. {who_sees} For the last model, the hub publishes the mean over at least {needed} "
+        f"With each evaluation, this silo tells for each metric how much the job's model differs from {baselines}. "
+        f"It also tells which is better, and sends no model for that. {who_sees} "
+        f"For the last model, the hub publishes the mean over at least {needed} "
         "silos, its interval, and how many have improved. If all or none have, that also tells it of this silo."
     )

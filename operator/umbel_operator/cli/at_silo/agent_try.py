@@ -82,8 +82,10 @@ def try_command(
     It runs where the job's client would, and needs no hub and no approval. The site file has to allow the job. Umbel
     sends nothing, and spends no privacy budget. A pod or a container has no network.
     """
-    if (share and not train) or (unshare and train):
-        raise click.UsageError("give --share together with --train, and --unshare without both")
+    if unshare and (train or share):
+        raise click.UsageError("--unshare runs no trial; leave out --train and --share")
+    if share and not train:
+        raise click.UsageError("--share needs the whole training; add --train")
     state = AgentState.of(**where)
     if unshare:
         unshare_trials(state, load(manifest).metadata.name)
