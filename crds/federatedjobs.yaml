@@ -996,6 +996,12 @@ spec:
                 with spec.results.bySilo
               fieldPath: .silos
             - rule: >-
+                !(has(self.results.compareWith) && 'Alone' in self.results.compareWith && (has(self.rounds.stopWhen)
+                && has(self.rounds.stopWhen.metric)))
+              message: 'an early stop is incompatible with spec.results.compareWith: Alone, whose trials
+                train for all rounds and may overfit; leave it out, and give the number of rounds in rounds.total'
+              fieldPath: .rounds.stopWhen
+            - rule: >-
                 !(has(self.results.compareWith) && 'Initial' in self.results.compareWith && (!(has(self.evaluation.initial)
                 && self.evaluation.initial)))
               message: 'false is incompatible with spec.results.compareWith: Initial, which needs that
@@ -4194,6 +4200,11 @@ spec:
                       type: integer
                       format: int64
                       minimum: 0
+                    direction:
+                      description: Which values of the metric are better, Higher or Lower, if that is
+                        known.
+                      type: string
+                      maxLength: 16
                     reason:
                       description: Why there is no comparison.
                       type: string

@@ -431,6 +431,10 @@ spec:
                         type: integer
                         format: int64
                         minimum: 0
+                      direction:
+                        description: Which values of the metric are better, Higher or Lower, if that is known.
+                        type: string
+                        maxLength: 16
                       reason:
                         description: Why there is no comparison.
                         type: string

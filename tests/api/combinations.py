@@ -170,6 +170,7 @@ AT_APPLY: list[dict[str, Any]] = [
     {**COMPARED, "privacy__differentialPrivacy": NOISE},
     {**COMPARED, "continueFrom": "a"},
     {**COMPARED, "rounds__total": 0},
+    {**COMPARED, "rounds__stopWhen": {"metric": "loss", "atMost": 0.1}},
     {**COMPARED, "evaluation__everyRounds": 0},
     {**COMPARED, "silos": [*silo_entries("abcd", "d"), *TEST_SILOS]},
     {"results__compareWith": ["Initial"]},

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.common.baselines import INITIAL, MIN_NAMED_SILOS, MIN_SILOS
+from umbel.common.baselines import ALONE, INITIAL, MIN_NAMED_SILOS, MIN_SILOS
 from umbel.manifest.checks.compatibility import TEST_SILOS, Setting
 from umbel.manifest.checks.privacy_conflicts import NOISE, Exclusion
 from umbel.manifest.checks.programs import PROGRAM
@@ -19,12 +19,14 @@ def _has_too_few_silos(spec: Spec) -> bool:
     return bool(spec.silos) and len(spec.silos) - len(spec.test_silos) < needed
 
 
+def _baseline(name: str) -> Setting:
+    cel = f"has(self.{FIELD}) && '{name}' in self.{FIELD}"
+    return Setting(f"{FIELD}: {name}", lambda spec: name in (spec.results.compare_with or ()), cel)
+
+
 _ASKED = Setting(FIELD, lambda spec: bool(spec.results.compare_with), f"has(self.{FIELD})")
-_INITIAL = Setting(
-    f"{FIELD}: {INITIAL}",
-    lambda spec: INITIAL in (spec.results.compare_with or ()),
-    f"{_ASKED.cel} && '{INITIAL}' in self.{FIELD}",
-)
+_ALONE = _baseline(ALONE)
+_INITIAL = _baseline(INITIAL)
 _FEW = Setting(
     "this number of training silos",
     _has_too_few_silos,
@@ -37,6 +39,11 @@ _NO_ROUNDS = Setting("0", lambda spec: not spec.rounds.total, "self.rounds.total
 _NEVER = Setting("0", lambda spec: not spec.evaluation.every_rounds, "self.evaluation.everyRounds == 0")
 _NOT_EVALUATED = Setting(
     "false", lambda spec: not spec.evaluation.initial, "!(has(self.evaluation.initial) && self.evaluation.initial)"
+)
+_STOPS = Setting(
+    "an early stop",
+    lambda spec: spec.rounds.stop_when.metric is not None,
+    "has(self.rounds.stopWhen) && has(self.rounds.stopWhen.metric)",
 )
 _ONE = "leave one of the two out"
 
@@ -53,6 +60,13 @@ EXCLUSIONS = (
         "silos",
         "from whose result a silo could work out the others' values",
         f"list at least {MIN_SILOS}, or at least {MIN_NAMED_SILOS} with spec.results.bySilo",
+    ),
+    Exclusion(
+        _ALONE,
+        _STOPS,
+        "rounds.stopWhen",
+        "whose trials train for all rounds and may overfit",
+        "leave it out, and give the number of rounds in rounds.total",
     ),
     Exclusion(
         _INITIAL,

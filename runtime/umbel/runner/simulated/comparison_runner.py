@@ -125,6 +125,9 @@ def _compute_local_gains(plan: SimulationPlan, federated: Measured, alone: Measu
     spec = plan.job.spec
     if spec.privacy.differential_privacy:
         return []
+    if spec.rounds.stop_when.metric is not None:
+        reason = "rounds.stopWhen ends only the federation, so the baseline trains for longer and may overfit"
+        return [{"baseline": ALONE, "metric": metric.name, "silos": 0, "reason": reason} for metric in spec.metrics]
     ranges = {metric.name: metric.range for metric in spec.metrics}
     directions = {metric.name: metric.direction for metric in spec.metrics}
     totals: dict[str, GainTotal] = {}
