@@ -84,7 +84,7 @@ class Run:
 
         ``difference`` is the last model's value less the baseline's, as a mean over ``silos`` silos. ``low`` and
         ``high`` are the ends of its 95 % interval. ``better`` counts the silos that have improved, if the metric has a
-        direction. A row without a comparison has a ``reason`` instead.
+        ``direction``, which is Higher or Lower. A row without a comparison has 0 ``silos`` and a ``reason`` instead.
         """
         return gains_in(read_model_record(RunDirectory.open(self.path)))
 

@@ -70,7 +70,8 @@ def expect_gain(baseline: str, metric: str, federated: Sequence[float], other: S
     differences = np.subtract(federated, other)
     better = sum(differences < 0 if metric == "loss" else differences > 0)
     numbers = {"difference": differences.mean(), "low": low, "high": high, "silos": len(other), "better": better}
-    return pytest.approx({"baseline": baseline, "metric": metric, **numbers}, abs=within)
+    direction = "Lower" if metric == "loss" else "Higher"
+    return pytest.approx({"baseline": baseline, "metric": metric, "direction": direction, **numbers}, abs=within)
 
 
 def expect_loss_gain(baseline: str, silos: Sequence[str] = SILOS) -> Any:

@@ -44,7 +44,8 @@ class GainTotal:
         variance = max(Fraction(), self.squares - self.differences * mean) / (self.silos - 1)
         half_width = compute_t_quantile(self.silos - 1) * math.sqrt(variance / self.silos)
         interval = {"difference": float(mean), "low": float(mean) - half_width, "high": float(mean) + half_width}
-        return {"silos": self.silos, **interval, **({"better": self.better} if direction else {})}
+        improvements = {"better": self.better, "direction": "Higher" if direction > 0 else "Lower"}
+        return {"silos": self.silos, **interval, **(improvements if direction else {})}
 
 
 def compute_gains(

@@ -20,6 +20,7 @@ from umbel.rounds.view import View
 
 NO_COMPARISON = "NoComparison"  # the kind of the warning
 NOT_EVALUATED = "the last model has no published evaluation"
+REPORT_AT_THE_END = "a script has to report after its last exchange, also after a closing round"
 NO_VALUE = "the metric has no published value for the last model"
 SOURCES = {
     ALONE: "a shared trial that fits (`umbel agent try --train --share`)",
@@ -35,6 +36,7 @@ class GainKeeper:
         self._baselines = tuple(dict.fromkeys(spec.results.compare_with or ()))
         self._by_silo = spec.results.by_silo
         self._test_silos = spec.test_silos
+        self._not_evaluated = f"{NOT_EVALUATED}; {REPORT_AT_THE_END}" if spec.app.script else NOT_EVALUATED
         self._needed = count_needed_silos(spec.privacy.min_cohort, by_silo=self._by_silo)
         self._ranges = {metric.name: metric.range for metric in spec.metrics}
         self._directions = {metric.name: metric.direction for metric in spec.metrics}
@@ -92,16 +94,19 @@ class GainKeeper:
         """``published``: the metrics that have passed the privacy thresholds."""
         gains = []
         for baseline in self._baselines:
-            for metric, direction in self._directions.items():
-                total = totals.get(name_gain(baseline, metric), GainTotal())
+            by_metric = {metric: totals.get(name_gain(baseline, metric), GainTotal()) for metric in self._directions}
+            # If another metric has enough silos, then the baseline is not what is missing.
+            has_baseline = any(total.silos >= self._needed for total in by_metric.values())
+            value = "a value for both models" if has_baseline else f"a usable value from {SOURCES[baseline]}"
+            for metric, total in by_metric.items():
                 gain: Gain = {"baseline": baseline, "metric": metric, "silos": 0}
                 if metric not in published:
-                    gain["reason"] = NO_VALUE if published else NOT_EVALUATED
+                    gain["reason"] = NO_VALUE if published else self._not_evaluated
                 elif total.silos < self._needed:
                     have = "1 silo has" if total.silos == 1 else f"{total.silos} silos have"
-                    gain["reason"] = f"{have} a usable value from {SOURCES[baseline]}, and {self._needed} are needed"
+                    gain["reason"] = f"{have} {value}, and {self._needed} are needed"
                 else:
-                    gain |= total.summarize(direction)
+                    gain |= total.summarize(self._directions[metric])
                 gains.append(gain)
         return gains
 

@@ -13,18 +13,19 @@ from umbel.report.charts import WIDTH, nice_ticks
 from umbel.report.parts import figure, one_line, section, table
 
 TITLE = "What federating has gained"
-FIGURE_TITLE = "The last model less its baseline, with the 95 % interval"
+FIGURE_TITLE = "Federated model minus baseline: mean over silos, with 95 % interval"
 NOTE = (
     "Each silo has compared the last model with the baseline on its own held-out examples. A difference is the mean "
     "over the training silos, which all have the same weight, and its interval is a paired t interval over them. "
-    "Improvements are counted for the loss, and for metrics that have `better` in spec.metrics."
+    "Pooled metrics weight the silos by size, so a pooled metric minus a difference is not the baseline's value. "
+    "Values are clipped to the range in spec.metrics. Improvements are counted if the job says which values are better."
 )
 BASELINES = {ALONE: "training alone", INITIAL: "the initial model"}
 ABBREVIATIONS = ("auc", "rmse")
 
 # Sizes in the figure, in pixels.
-LEFT = 130
-RIGHT = 30
+LEFT = 150
+RIGHT = 135
 ROW = 22
 
 
@@ -55,14 +56,18 @@ def gain_lines(gains: Sequence[Gain]) -> list[str]:
 
 
 def _describe_gain(gain: Gain) -> str:
-    """In "0.05 below (0.02 to 0.08)", the interval counts downwards too."""
-    side = "below" if gain["difference"] < 0 else "above"
-    sign = -1 if side == "below" else 1
-    low, high = sorted((sign * gain["low"], sign * gain["high"]))
-    interval = f"95 % interval {_format(low, gain)} to {_format(high, gain)}"
-    silos = f"better in {gain['better']} of {gain['silos']}" if "better" in gain else f"over {gain['silos']}"
+    """The interval has the signs of the table and the figure. So "0.05 below" repeats its difference with the sign."""
+    side = "above"
+    interval = f"95 % interval {_format(gain['low'], gain)} to {_format(gain['high'], gain)}"
+    if gain["difference"] < 0:
+        side = "below"
+        interval = f"difference {_format(gain['difference'], gain)}, {interval}"
     size = _format(abs(gain["difference"]), gain)
-    return f"{_name_metric(gain)} {size} {side} {BASELINES[gain['baseline']]} ({interval}); {silos} silos"
+    return f"{_name_metric(gain)} {size} {side} {BASELINES[gain['baseline']]} ({interval}); {_count_silos(gain)} silos"
+
+
+def _count_silos(gain: Gain) -> str:
+    return f"better in {gain['better']} of {gain['silos']}" if "better" in gain else f"over {gain['silos']}"
 
 
 def _name_metric(gain: Gain) -> str:
@@ -110,7 +115,8 @@ def _draw_metric(gains: Sequence[Gain], top: int) -> Iterator[str]:
     def place(value: float) -> float:
         return round(LEFT + (value - least) / (most - least) * (WIDTH - LEFT - RIGHT), 1)
 
-    yield f'<text x="0" y="{top + 16}" font-weight="bold">{html.escape(_name_metric(gains[0]))}</text>'
+    direction = f" ({gains[0]['direction'].lower()} is better)" if "direction" in gains[0] else ""
+    yield f'<text x="0" y="{top + 16}" font-weight="bold">{html.escape(_name_metric(gains[0]) + direction)}</text>'
     for tick in ticks:
         style = 'class="grid"' if tick else 'stroke="gray" stroke-dasharray="4 3"'
         yield f'<line {style} x1="{place(tick)}" x2="{place(tick)}" y1="{top + ROW}" y2="{bottom}"/>'
@@ -118,6 +124,7 @@ def _draw_metric(gains: Sequence[Gain], top: int) -> Iterator[str]:
     for number, gain in enumerate(gains, 1):
         y = top + ROW * number + ROW // 2
         yield f'<text x="0" y="{y + 4}">against {BASELINES[gain["baseline"]]}</text>'
+        yield f'<text x="{WIDTH}" y="{y + 4}" text-anchor="end">{_count_silos(gain)} silos</text>'
         yield f'<line class="line c-evaluate" x1="{place(gain["low"])}" x2="{place(gain["high"])}" y1="{y}" y2="{y}"/>'
         yield f'<rect class="c-evaluate" x="{place(gain["difference"]) - 4:.1f}" y="{y - 4}" width="8" height="8"/>'
 

@@ -44,7 +44,7 @@ def test_the_sentences() -> None:
     error = {"baseline": "Initial", "metric": "error", "silos": 5, "difference": -120.0, "low": -250.2, "high": 10.2}
     assert describe_gains([auc | {"better": 7}, error]) == [
         "AUC 0.052 above training alone (95 % interval 0.021 to 0.083); better in 7 of 8 silos",
-        "error 120 below the initial model (95 % interval -10 to 250); over 5 silos",
+        "error 120 below the initial model (difference -120, 95 % interval -250 to 10); over 5 silos",
     ]
 
 
@@ -65,6 +65,8 @@ def test_only_the_last_model_has_gains_and_they_are_in_the_report_and_the_export
     lows = [gain["low"] for gain in run.gains if gain["silos"]]
     assert [float(row["95 % from"]) for row in rows] == pytest.approx(lows, rel=1e-3)
     assert len(ElementTree.parse(tmp_path / "paper/gains.svg").findall(".//{*}rect")) == 4
+    labels = {label.text for label in ElementTree.parse(tmp_path / "paper/gains.svg").findall(".//{*}text")}
+    assert {"loss (lower is better)", "AUC", "better in 5 of 5 silos", "over 5 silos"} <= labels
 
 
 def test_with_too_few_trials_the_job_is_complete_and_says_why(tmp_path: Path) -> None:
@@ -75,6 +77,37 @@ def test_with_too_few_trials_the_job_is_complete_and_says_why(tmp_path: Path) ->
     (warning,) = run.warnings
     assert "4 silos have a usable value from a shared trial that fits" in warning
     assert "and 5 are needed" in command("report", run.path, "--export", tmp_path / "paper", fails=True)
+
+
+def test_a_metric_that_one_silo_cannot_measure_is_not_blamed_on_the_trials(tmp_path: Path) -> None:
+    job = write_study(tmp_path)
+    measured = 'umbel.Evaluation(len(held_out), measure(model["weights"], held_out)'
+    edit_code(tmp_path, measured, measured + ' | ({"auc": np.nan} if ctx.silo == "east" else {})')
+    loss, auc = sorted(simulate(job).gains, key=lambda gain: gain["metric"], reverse=True)
+    assert loss == expect_loss_gain("Alone")
+    assert auc["reason"] == "4 silos have a value for both models, and 5 are needed"
+
+
+def test_a_silo_with_a_rare_class_or_without_a_feature_trains_alone(tmp_path: Path) -> None:
+    prepare = {"scaling": True, "classCounts": "y", "file": "table.csv"}
+    job = write_study(tmp_path, data={"features": ["x", "z"], "classes": ["well", "ill"]}, prepare=prepare)
+    for silo in SILOS:
+        ill = 0 if silo == "west" else 4
+        rows = [f"{row},{'' if silo == 'east' else row % 3},{'ill' if row < ill else 'well'}" for row in range(20)]
+        (tmp_path / silo / "table.csv").write_text("\n".join(["x,z,y", *rows]))
+    run = simulate(job)
+    assert expect_loss_gain("Alone") in run.gains
+    east, west = (umbel.read_names(run.path / f"alone/{silo}/alone.safetensors").prepared for silo in ("east", "west"))
+    assert (east["means"], east["classCounts"], west["classCounts"]) == ([9.5, 0], [16, 4], [20, 0])
+
+
+def test_an_early_stop_is_not_credited_to_federating(tmp_path: Path) -> None:
+    rounds = {"total": 3, "stopWhen": {"metric": "loss", "atMost": 1}}
+    refusal = command("simulate", write_study(tmp_path, rounds=rounds), fails=True)
+    assert "spec.rounds.stopWhen: an early stop is incompatible with spec.results.compareWith: Alone" in refusal
+    job = write_study(tmp_path, names=SILOS[:3], rounds=rounds, results={})
+    output = command("compare", job, "--baselines=local", "--seeds=1", "--out", tmp_path / "out")
+    assert "with training alone: rounds.stopWhen ends only the federation" in output
 
 
 def test_an_earlier_evaluation_does_not_stand_in_for_the_last(tmp_path: Path) -> None:
