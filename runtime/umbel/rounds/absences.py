@@ -17,22 +17,24 @@ class Absences:
     late_rounds: int = 0  # those in which such a silo was still training at the deadline
     full_round_seconds: float | None = None  # how long the last round with every member took, over all its attempts
     opened_at: float | None = None  # when the latest round was first opened
-    gone: int | None = None  # members that are no longer waited for; None before the first round
+    # What is left of the wait for each absent member, the shortest first; None before the first round.
+    round_waits_left: list[float] | None = None
     timeout: float = 0.0  # with the next: the timeouts under which silos were last counted as late
     evaluation_timeout: float = 0.0
     # The attempt that has closed last. It counts only if its commit succeeds.
     closing_lacks_silo: bool | None = None
+    closing_expected: int = 0  # the silos that should have sent an update
     closing_seconds: float | None = None  # None unless it had every member
 
-    def note_closing(self, now: float, *, lacks_silo: bool, has_every_member: bool) -> None:
+    def note_closing(self, now: float, expected: int, *, lacks_silo: bool, has_every_member: bool) -> None:
         """A listed silo that has withdrawn, or has not approved the job yet, is lacking but is no member."""
         self.closing_lacks_silo = lacks_silo
+        self.closing_expected = expected
         self.closing_seconds = now - self.opened_at if has_every_member and self.opened_at is not None else None
 
     def note_commit(self, timed_out: int) -> None:
         """``timed_out``: the number of silos that were still training at the deadline."""
-        if self.closing_lacks_silo is None:  # the round did not ask every silo
-            return
+        assert self.closing_lacks_silo is not None
         self.rounds += 1
         self.incomplete_rounds += self.closing_lacks_silo
         self.late_rounds += self.closing_lacks_silo and timed_out > 0

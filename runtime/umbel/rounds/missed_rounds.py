@@ -22,12 +22,12 @@ class MissedRounds:
     late_evaluations_in_a_row: int = 0
     late_evaluations: int = 0  # in the whole job
 
-    def note_attempt(self, outcomes: RoundOutcomes, expected: int, *, commits: bool) -> None:
-        """``expected``: the number of silos that should have sent an update."""
+    def note_attempt(self, outcomes: RoundOutcomes) -> None:
         # If the quorum needs a slow silo, it finishes in a later attempt. The timeout is too short all the same.
         self.slow_in_open_round = max(self.slow_in_open_round, outcomes.timed_out)
-        if not commits:
-            return
+
+    def note_commit(self, outcomes: RoundOutcomes, expected: int) -> None:
+        """``expected``: the number of silos that should have sent an update."""
         self.slow = self.slow_in_open_round
         self.slow_in_open_round = 0
         self.absent = max(0, expected - outcomes.full - outcomes.partial - outcomes.timed_out)

@@ -118,7 +118,9 @@ class SavedState:
         self.planned_updates += len(planned)
         self.returns.observe(outcomes)
         self.partial_work.observe(outcomes)
-        self.absences.note_commit(outcomes.timed_out)
+        if self.absences.closing_lacks_silo is not None:  # the round has asked every silo
+            self.attendance.note_commit(outcomes, self.absences.closing_expected)
+            self.absences.note_commit(outcomes.timed_out)
 
     def after_commit(self, attempt: int, planned: Sequence[int], outcomes: RoundOutcomes) -> SavedState:
         """Returns a copy in which the round is committed."""

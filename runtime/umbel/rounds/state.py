@@ -59,7 +59,8 @@ class State:
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.membership.test_silos = job.spec.test_silos
         self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
-        self.membership.gone_before_restart = self.saved.absences.gone
+        if self.saved.absences.round_waits_left is not None:
+            self.membership.inherit_round_waits(self.saved.absences.round_waits_left, now)
         self.apply_timeouts()
         self.phase = Phase.GATHERING
         self.gathering_since = now
@@ -124,18 +125,21 @@ class State:
         members = self.membership.quorum_member_count()
         # The number of updates follows spec.silos, so it includes the listed silos that are no members now.
         listed = self.settings.updates(members) if self.membership.patient else members
-        self.saved.attendance.note_attempt(outcomes, listed - attempt.ended, commits=commits)
+        self.saved.attendance.note_attempt(outcomes)
         answered = attempt.accepted + attempt.ended
         if commits:
             self.saved.absences.note_closing(
-                self.saved.active_seconds, lacks_silo=answered < listed, has_every_member=answered >= members
+                self.saved.active_seconds,
+                listed - attempt.ended,
+                lacks_silo=answered < listed,
+                has_every_member=answered >= members,
             )
 
     def note_gone_members(self) -> None:
-        """Lets the next server know how many members this one has stopped waiting for."""
+        """Lets the next server know how many members are absent, and how much longer it has to wait for them."""
         absences = self.saved.absences
         if self.membership.waits_a_round and self.membership.members is not None and absences.opened_at is not None:
-            absences.gone = self.membership.count_gone(self.now)
+            absences.round_waits_left = self.membership.list_round_waits_left(self.now)
 
     def asks_every_silo(self) -> bool:
         """Whether each round is meant to have an update of every member."""

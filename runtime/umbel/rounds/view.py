@@ -226,4 +226,6 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
     message = f"{state.membership.connected_count()} of {members} {member}s are connected"
     if state.awaits_starters():
         message += "; those that are starting get up to ten minutes"
+    elif state.membership.patient and state.membership.connected_count() < members:
+        message += "; the job waits for the others for a while, and then goes on without them"
     return reasons.WAITING_FOR_MEMBERS, message

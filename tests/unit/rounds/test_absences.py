@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from unit.rounds.play import Play, of
+from unit.rounds.play import Play, job, of
 from unit.rounds.test_patience import PATIENCE, TIMEOUT, evaluate_and_release, long_rounds, round_without_s3, warned
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.rounds.engine import UNSAVED_SECONDS
 from umbel.rounds.warnings import SILOS_MISSING
 
 OTHERS = ("s0", "s1", "s2")
@@ -58,7 +59,37 @@ def test_a_restarted_server_waits_a_round_but_not_again_for_a_dead_silo() -> Non
         play = play.restart()
         play.wait(120)  # it saves its state before any silo is back
         play.join(*OTHERS)
-        assert_comes_after(PATIENCE - 120, do.OpenRound, play)
+        assert_comes_after(PATIENCE, do.OpenRound, play)
+
+
+def test_a_wait_goes_on_through_restarts() -> None:
+    play = after_a_round()
+    play.leave("s3")
+    for _ in range(2):
+        play.wait(2_000)
+        play = play.restart()
+        play.join(*OTHERS)
+    assert not of(play.wait(ROUND - 4_000 - 1), do.OpenRound)
+    assert of(play.wait(1 + 2 * UNSAVED_SECONDS), do.OpenRound)  # each restart forgets the time since the last save
+
+
+def test_a_silo_that_is_lost_with_the_server_gets_a_whole_wait_beside_a_dead_one() -> None:
+    play = Play(job(5, rounds={"timeoutSeconds": TIMEOUT, "quorum": 3}))
+    play.join_all()
+    play.wait(ROUND)
+    play.whole_round()
+    play.leave("s3")
+    play.wait(ROUND - 1)
+    play = play.restart()
+    play.join(*OTHERS)  # and not s4
+    assert_comes_after(ROUND, do.OpenRound, play)
+
+
+def test_the_wait_is_paused_while_no_silo_reaches_a_restarted_server() -> None:
+    play = after_a_round().restart()
+    play.wait(2 * ROUND)
+    assert not of(play.join(*OTHERS), do.OpenRound)
+    assert_comes_after(ROUND, do.OpenRound, play)
 
 
 def test_a_round_is_measured_through_a_restart() -> None:
@@ -97,6 +128,23 @@ def test_an_attempt_whose_commit_fails_is_not_counted() -> None:
     play.commit_failed("disk_full")
     play.whole_round()
     assert (play.phase, warned(play)) == ("Complete", {})
+
+
+def test_the_warning_of_rounds_in_a_row_waits_for_the_commit_like_the_count() -> None:
+    play = after_a_round()
+    round_without_s3(play)
+    play.updates(*OTHERS)
+    assert of(play.wait(TIMEOUT), do.Commit)
+    assert SILOS_MISSING not in warned(play)
+    play.committed()
+    assert warned(play)[SILOS_MISSING].startswith("2 of 3 rounds lacked a silo; round after round")
+
+
+def test_a_wait_beyond_the_quorum_is_not_told_as_a_lost_quorum() -> None:
+    play = after_a_round().restart()
+    play.join(*OTHERS)
+    message = "3 of 4 silos are connected; the job waits for the others for a while, and then goes on without them"
+    assert play.engine.view(play.now).message == message
 
 
 def test_the_state_of_an_earlier_release_counts_only_the_later_rounds() -> None:

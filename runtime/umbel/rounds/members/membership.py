@@ -8,7 +8,8 @@ its session has ended. That time is the longer of two waits:
   at most one timeout. Without it, the others would hurry through many short rounds while the slowest silo is away.
 
 Both count from the start of the absence, so a dead silo delays the job once, and not in every round. They are paused
-while no silo at all is connected, since the others probably follow the first one that returns.
+while no silo at all is connected, since the others probably follow the first one that returns. A restarted server goes
+on with the round waits of the previous one.
 
 There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
 client has given up, or keeps crashing, gets only the minimum. And one that is connected but still loads its data gets a
@@ -17,9 +18,10 @@ round's timeout.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -70,8 +72,7 @@ class Membership:
     timeout = 0.0  # with ``patience``: those of `RoundSettings`
     patience = 0.0
     waits_a_round = False  # whether the round wait applies
-    full_round_seconds: float | None = None  # with the next: see `Absences`
-    gone_before_restart: int | None = None
+    full_round_seconds: float | None = None  # see `Absences`
 
     def __init__(self, members: frozenset[str] | None, now: float) -> None:
         self.members = members
@@ -85,6 +86,7 @@ class Membership:
         self._left_while_training: set[str] = set()
         self._restarts: Counter[str] = Counter()
         self._all_absent_since: float | None = None
+        self._inherited_waits: Sequence[float] | None = None  # None unless an earlier server has opened a round
 
     # ---- what happens to members
 
@@ -310,31 +312,38 @@ class Membership:
         may_be_training = silo in self._left_while_training or silo not in self._newest
         return absent_since + self.timeout if may_be_training else -math.inf
 
-    def round_waits_end_at(self) -> float:
-        """Returns when the last round wait of the missing members is over."""
-        if not self.waits_a_round:
-            return -math.inf
-        # A restarted server knows how many members were gone, but not which. Once only that many have not joined it,
-        # it does not wait a round for them again.
-        unseen = self._unseen_since_restart()
-        if self.gone_before_restart is None or len(unseen) <= self.gone_before_restart:
-            unseen = frozenset()
-        awaited = (silo for silo in self._missing() if silo in self._newest or silo in unseen)
-        return max(map(self._round_wait_ends_at, awaited), default=-math.inf)
+    def inherit_round_waits(self, seconds_left: Sequence[float], now: float) -> None:
+        """Takes over what `list_round_waits_left` returned in the previous server. The restart is an outage of all
+        silos, so the waits go on when the first one is back."""
+        self._inherited_waits = seconds_left
+        self._all_absent_since = now
 
-    def count_gone(self, now: float) -> int:
-        """Returns how many absent members have no round wait left."""
+    def list_round_waits_left(self, now: float) -> list[float]:
+        """Returns the seconds that are left of each absent member's round wait, the shortest first."""
         if self._all_absent_since is not None:  # the waits are paused
             now = self._all_absent_since
-        absent = (self.members or frozenset()) - self.sessions.keys()
-        unseen = self._unseen_since_restart() if self.gone_before_restart is not None else frozenset()
-        awaited = {s for s in absent if (s in self._newest or s in unseen) and now < self._round_wait_ends_at(s)}
-        gone_unseen = max(len(unseen - awaited), min(len(unseen), self.gone_before_restart or 0))
-        return len(absent - unseen - awaited) + gone_unseen
+        seconds_left = (end - max(now, self._absent_since[silo]) for silo, end in self._round_wait_ends().items())
+        return sorted(max(0.0, seconds) for seconds in seconds_left)
 
-    def _unseen_since_restart(self) -> frozenset[str]:
-        """Returns the members that this server began with, and that have had no session with it."""
-        return (self._first_members & (self.members or frozenset())) - self._newest.keys()
+    def round_waits_end_at(self) -> float:
+        """Returns when the last round wait of the absent members is over."""
+        if not self.waits_a_round:
+            return -math.inf
+        return max(self._round_wait_ends().values(), default=-math.inf)
+
+    def _round_wait_ends(self) -> dict[str, float]:
+        """Returns the end of the round wait for each absent member. One that has never joined the job has none."""
+        absent = (self.members or frozenset()) - self.sessions.keys()
+        ends = {silo: self._round_wait_ends_at(silo) if silo in self._newest else -math.inf for silo in absent}
+        if self._inherited_waits is None:
+            return ends
+        # The saved waits have no names. The members that are not back since the restart get them, the shortest first.
+        # Any further member was connected until the restart, so its wait is a whole one.
+        unseen = sorted((absent & self._first_members) - self._newest.keys(), key=self._round_wait_ends_at)
+        seconds_left = itertools.chain(self._inherited_waits, itertools.repeat(math.inf))
+        for silo, seconds in zip(unseen, seconds_left, strict=False):
+            ends[silo] = min(self._round_wait_ends_at(silo), self._absent_since[silo] + seconds)
+        return ends
 
     def _loading_ends_at(self, silo: str) -> float:
         loading = self._loading.get(silo)
