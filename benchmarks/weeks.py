@@ -6,6 +6,10 @@ Eight hospitals train for 80 rounds with a timeout of four hours. One needs thre
 minutes. Each link drops for 6 minutes every 25 hours and for 2.5 hours once a month, and the server restarts every six
 days. The hospitals decide by the client's own function whether to keep their work. In the rows with DP-SGD the server
 restarts twice a day, and the hospitals count their trainings but add no noise.
+
+A hospital that keeps its work loses it only if an outage lasts beyond the round's deadline. That hits the largest one
+in about every sixth job and costs three hours, so the mean of a few jobs varies much. A timeout of 5.5 hours covers an
+epoch and the longest outage.
 """
 
 from __future__ import annotations
@@ -36,6 +40,7 @@ def main() -> None:
     studies = {
         "that train again": weeks.Study(keeps_work=False),
         "that keep their work": weeks.Study(),
+        "that keep their work, with a timeout of 5.5 hours": weeks.Study(timeout=5.5 * weeks.HOUR),
         "with DP-SGD, of release 0.6.0": weeks.Study(**private, repeats_for_free=False),
         "with DP-SGD": weeks.Study(**private),
     }

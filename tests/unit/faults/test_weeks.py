@@ -83,6 +83,14 @@ def test_an_outage_of_most_of_a_round_costs_at_most_that_round(weeks, at: float,
     assert world.play().rounds_without_largest <= 1
 
 
+@pytest.mark.parametrize(("timeout", "hours_lost"), [(4 * HOUR, 3), (5.5 * HOUR, 0)])
+def test_an_outage_costs_an_epoch_only_if_it_lasts_beyond_the_deadline(weeks, timeout: float, hours_lost: int) -> None:
+    """The link is cut shortly before the end of an epoch of three hours."""
+    world = weeks(replace(CALM, timeout=timeout))
+    cut(world, LARGEST, at=2.9 * HOUR, seconds=2.5 * HOUR)
+    assert world.play().hours_thrown_away == pytest.approx(hours_lost)
+
+
 def test_clients_that_train_again_lose_the_open_round(weeks) -> None:
     """This shows that the count notices lost work: after two hours, all five silos have trained."""
     world = weeks(replace(CALM, keeps_work=False))

@@ -136,6 +136,11 @@ class Witness:
 
     # ---- liveness
 
+    def _asks_every_silo(self) -> bool:
+        spec = self._job.spec
+        silos = len(spec.quorum_silos)
+        return spec.pool is None and spec.rounds.mode != "Buffered" and (spec.rounds.updates or silos) >= silos
+
     def progressed(self, now: float) -> None:
         if self._since is not None:
             self._since = now
@@ -149,7 +154,8 @@ class Witness:
         rounds, evaluation = self._job.spec.rounds, self._job.spec.evaluation
         grace = rounds.grace_seconds or 0.0
         gathering = gather_seconds(self._job.spec)
-        if rounds.gather_seconds is None:  # an absent silo is waited for up to one timeout
+        # Only where every round asks every silo, an absent one is waited for as long as a round, up to one timeout.
+        if rounds.gather_seconds is None and self._asks_every_silo():
             gathering = max(gathering, rounds.timeout_seconds)
         bound = gathering + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
         if self._job.spec.privacy.secure_aggregation:
