@@ -45,7 +45,8 @@ def describe_times_left(to_deadline: float | None, to_end: float | None, *, may_
     if to_deadline is not None:
         parts.append(f"deadline in {as_duration(to_deadline)}")
     if to_end is not None:
-        parts.append(f"job expected to end in {as_duration(to_end)}{' at the latest' if may_end_early else ''}")
+        unless = ", unless it stops early" if may_end_early else ""
+        parts.append(f"job expected to end in {as_duration(to_end)}{unless}")
     return ", ".join(parts)
 
 

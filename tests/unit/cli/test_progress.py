@@ -121,7 +121,7 @@ def test_the_terminal_shows_the_deadline_and_the_expected_end() -> None:
 
 def test_the_total_of_a_job_that_may_end_early_is_only_a_limit() -> None:
     now = said(secondsToDeadline=None, secondsToEnd=7200, mayEndEarly=True)
-    assert now.times_left == "job expected to end in 2 h at the latest"
+    assert now.times_left == "job expected to end in 2 h, unless it stops early"
 
 
 def test_without_a_terminal_only_a_long_round_says_its_deadline(capsys: pytest.CaptureFixture[str]) -> None:

@@ -42,13 +42,6 @@ def test_a_warning_comes_from_the_condition_only_if_the_status_lacks_it(whole: A
     assert [line for line in lines if line.startswith("warning")] == [f"warning  {shown}"]
 
 
-def test_a_scripts_total_is_shown_as_a_cap_without_an_expected_end() -> None:
-    open_round = {"progress": "2/50", "expectedEnd": "2027-01-01T09:00:00Z"}
-    job = {"spec": {"app": {"script": "train.py"}}, "status": {"round": open_round}}
-    assert "2 of at most 50 rounds" in job_screen.headline(job)
-    assert job_screen.times_left(job, 0) == ""
-
-
 def test_an_image_that_cannot_be_pulled_comes_before_approvals() -> None:
     conditions = [
         {"type": "Progressing", "status": "True", "reason": "WaitingForApproval"},

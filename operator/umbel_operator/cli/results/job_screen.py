@@ -65,9 +65,8 @@ def headline(job: Object, metrics: str = "") -> str:
     condition = find(status.get("conditions"), state if ended else reasons.PROGRESSING)
     why = [condition.get("reason") if state == reasons.FAILED else "", condition.get("message")]
     progress = (status.get("round") or {}).get("progress") or ""
-    progress = f", {progress}{' rounds' if '/' in progress else ''}" if progress else ""
-    if _has_script(job) and not ended:  # its own loop decides, and the total is only a cap
-        progress = progress.replace("/", " of at most ")
+    if progress:
+        progress = f", {progress}" if "question" in progress else f", {progress} rounds"
     if metrics:
         progress += f", {metrics}"
     return _printable(": ".join(filter(None, [state + progress, *why])))
@@ -81,10 +80,8 @@ def times_left(job: Object, now: float) -> str:
         left = seconds(open_round[field]) - now if field in open_round else 0.0
         return left if left > 0 else None
 
-    # Nobody knows how many epochs a script has left, so the time until its cap would be no estimate.
-    to_end = None if _has_script(job) else seconds_until("expectedEnd")
     may_end_early = bool(job["spec"].get("rounds", {}).get("stopWhen", {}).get("metric"))
-    return describe_times_left(seconds_until("deadline"), to_end, may_end_early=may_end_early)
+    return describe_times_left(seconds_until("deadline"), seconds_until("expectedEnd"), may_end_early=may_end_early)
 
 
 def _has_script(job: Object) -> bool:

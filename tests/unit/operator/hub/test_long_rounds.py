@@ -9,6 +9,7 @@ import pytest
 from unit.operator.hub.world import NOW, SILOS, Object, World, started
 
 from umbel.manifest.changes import TERM_BOUNDS
+from umbel_operator.cli.results import job_screen
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.planning.plan import Apply, SetStatus
 from umbel_operator.hub.planning.turns import JobQueue, Request, Turn, next_turn
@@ -229,3 +230,16 @@ def test_a_job_keeps_its_turn_for_one_patience(outage: int, stage: str) -> None:
     rival = Turn(Request("two", (1.0, "", "two"), gpu, lacks=gpu), "Blocked")
     queue = JobQueue({"one": Turn(request, "Admitted", since=NOW), "two": rival})
     assert next_turn(request, queue, NOW + outage).stage == stage
+
+
+def test_a_scripts_total_is_a_cap_until_the_script_has_ended() -> None:
+    world = World(app={"image": "a/b", "script": "train.py"}, rounds={"total": 50})
+    world.settle()
+    assert world.status["round"]["progress"] == "0 of at most 50"
+    world.serve("Training", 2, secondsToDeadline=HOUR, secondsToEnd=48 * HOUR)
+    world.settle()
+    assert "2 of at most 50 rounds" in job_screen.headline(world.obj)
+    assert world.status["round"].keys() & {"deadline", "expectedEnd"} == {"deadline"}
+    world.serve("Complete", 5)
+    world.settle()
+    assert world.status["round"]["progress"] == "5/5"
