@@ -87,9 +87,12 @@ def alerts(groups: Sequence[Group]) -> Schema:
     told = "What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added."
     made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": told}}
     made["labels"] = {
-        "description": "More labels for every alert. The label `namespace` is the release's, unless you set it here.",
+        "description": (
+            "More labels for every alert. The label `namespace` is the release's, unless you set it here. "
+            "`severity` is refused here, because each alert has its own value for it."
+        ),
         "type": "object",
-        "propertyNames": {"pattern": "^[a-zA-Z_][a-zA-Z0-9_]*$"},
+        "propertyNames": {"pattern": "^[a-zA-Z_][a-zA-Z0-9_]*$", "not": {"const": "severity"}},
         "additionalProperties": {"type": "string"},
         "default": {},
     }

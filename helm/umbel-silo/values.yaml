@@ -288,7 +288,8 @@ dashboards:
 alerts:
   # What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added.
   runbooks: "docs/runbooks/"
-  # More labels for every alert. The label `namespace` is the release's, unless you set it here.
+  # More labels for every alert. The label `namespace` is the release's, unless you set it here. `severity` is refused
+  # here, because each alert has its own value for it.
   labels: {}
   # UmbelClientLate: A client of this silo misses its deadlines.
   clientLate:

@@ -196,17 +196,22 @@ unless {SAME_JOB}
             description=f"{JOB} has ended as Failed: {{{{ $labels.reason }}}}.",
             parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has failed.")},
         ),
+        # A server that is killed in each round is ready again before the alert's time has passed.
         Alert(
             name="UmbelServerNotReady",
             key="serverNotReady",
             expr=f"""\
-max {PER_JOB} (fl_federatedjob_server_ready) == 0
+(
+  max {PER_JOB} (fl_federatedjob_server_ready) == 0
+  or max {PER_JOB} (resets(fl_federatedjob_server_ready[1h])) >= 3
+  and max {PER_JOB} (changes(fl_federatedjob_round[1h])) == 0
+)
 and {SAME_JOB}
   max {PER_JOB} (fl_federatedjob_status_phase{{phase="Progressing"}}) == 1""",
             hold="10m",
             severity="critical",
             summary=f"The server of {JOB} cannot be reached",
-            description=f"The operator cannot reach the server of {JOB}; the job makes no progress.",
+            description=f"The operator cannot reach the server of {JOB}, or loses it again and again within one round.",
         ),
     ],
 )

@@ -60,6 +60,8 @@ SERVER_CERTIFICATE = of("fl_server_certificate_expiry_timestamp_seconds")
 HUB_CERTIFICATE = of("fl_federatedjob_certificate_earliest_expiry_timestamp_seconds", instance="operator")
 END = (SILO_CERTIFICATE, SERVER_CERTIFICATE, HUB_CERTIFICATE)
 READY = of("fl_federatedjob_server_ready")
+SHORTLY_READY = " ".join(["1 0 0 0 0 0"] * 6)
+ROUND = of("fl_federatedjob_round")
 ECHO = "fl_operator_watch_echo_timestamp_seconds"
 NOT_WRITTEN = of("fl_checkpoint_failures_total", reason="disk_full")
 MISSING = "fl_job_rounds_missing_silos_in_a_row"
@@ -279,7 +281,13 @@ ROUNDS = [
         "a pod that does not start",
         {READY: "0+0x30", **job_in("Progressing")},
         "11m",
-        "The operator cannot reach the server of oncology/trial; the job makes no progress.",
+        "The operator cannot reach the server of oncology/trial, or loses it again and again within one round.",
+    ),
+    silent(
+        "UmbelServerNotReady",
+        "restarts between which rounds are committed",
+        {READY: SHORTLY_READY, ROUND: "0+1x30", **job_in("Progressing")},
+        "29m",
     ),
     silent("UmbelServerNotReady", "a restart", {READY: "1 0 0 0 1+0x30", **job_in("Progressing")}, "20m"),
     silent("UmbelServerNotReady", "a job that has ended", {READY: "0+0x30", **job_in("Complete")}, "20m"),
@@ -481,6 +489,10 @@ STOPPED_HUB = {
     "Servers cannot start, or the operator cannot reach them.": (
         "UmbelServerNotReady",
         {READY: "0x30", **job_in("Progressing")},
+    ),
+    "A server is killed again and again within one round.": (
+        "UmbelServerNotReady",
+        {READY: SHORTLY_READY, ROUND: "4x30", **job_in("Progressing")},
     ),
     "The entrance is down, or cannot reach the API server.": (
         "UmbelSiloUnknown",

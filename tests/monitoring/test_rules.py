@@ -135,6 +135,11 @@ def test_alerts_have_the_releases_namespace_and_the_labels_of_the_values(chart: 
         assert entry["labels"] == {"namespace": "fl", "severity": ALERTS[entry["alert"]].severity, **labels}
 
 
+def test_a_common_label_severity_is_refused_since_it_would_have_no_effect() -> None:
+    with pytest.raises(ClusterError, match="severity"):
+        charts.rendered(charts.HUB, "--set=alerts.labels.severity=page")
+
+
 # ---- the rules that the chart renders
 
 ALL_CHANGED = {key: {name: _another(name, value) for name, value in values.items()} for key, values in SHIPPED.items()}

@@ -165,7 +165,11 @@ groups:
       {{- if (.Values.alerts.serverNotReady).enabled }}
       - alert: UmbelServerNotReady
         expr: >-
-          max by (fl_namespace, fl_job) (fl_federatedjob_server_ready) == 0
+          (
+            max by (fl_namespace, fl_job) (fl_federatedjob_server_ready) == 0
+            or max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[1h])) >= 3
+            and max by (fl_namespace, fl_job) (changes(fl_federatedjob_round[1h])) == 0
+          )
           and on (fl_namespace, fl_job)
             max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
         for: {{ .Values.alerts.serverNotReady.for }}
@@ -174,7 +178,7 @@ groups:
           summary: >-
             The server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} cannot be reached
           description: >-
-            The operator cannot reach the server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}}; the job makes no progress.
+            The operator cannot reach the server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}}, or loses it again and again within one round.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelServerNotReady.md" | quote }}
       {{- end }}
   {{- end }}
