@@ -18,14 +18,14 @@ VERSION_2 = {
     "cpu.stat": "usage_usec 1500000\nnr_periods 3",
 }
 VERSION_1 = {
-    "self/cgroup": "4:memory:/\n3:cpu,cpuacct:/",
+    "self/cgroup": "4:memory:/\n3:cpuacct:/\n2:cpu:/",
     "memory/memory.limit_in_bytes": "4096",
     "memory/memory.usage_in_bytes": "3000",
     "memory/memory.stat": "inactive_file 1\ntotal_inactive_file 500",
     "cpu/cpu.cfs_quota_us": "50000",
     "cpu/cpu.cfs_period_us": "100000",
     "cpu/cpu.stat": "nr_periods 3",
-    "cpu/cpuacct.usage": "1500000000",
+    "cpuacct/cpuacct.usage": "1500000000",  # where the two controllers are mounted together, both names are links
 }
 
 

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, Metric, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from umbel.sizing.machine import find_cpu_limit, find_memory_limit
+from umbel.sizing import machine
 
 
 def register_resource_metrics(registry: CollectorRegistry) -> None:
@@ -28,8 +28,8 @@ class ContainerCollector(Collector):
     """Reads the control groups at each scrape. What cannot be read has no sample."""
 
     def collect(self) -> Iterator[Metric]:
-        memory_limit, memory_group = find_memory_limit()
-        cpu_limit, cpu_group = find_cpu_limit()
+        memory_limit, memory_group = machine.find_memory_limit()
+        cpu_limit, cpu_group = machine.find_cpu_limit()
         known_limit = memory_limit if math.isfinite(memory_limit) else None
         yield GaugeMetricFamily(
             "process_memory_limit_bytes", "Limit of the container, or else the machine.", known_limit
@@ -52,8 +52,10 @@ def _read_working_set(group: Path) -> int | None:
 def _read_cpu_seconds(group: Path) -> float | None:
     with contextlib.suppress(OSError, KeyError, ValueError):
         return _read_counter(group / "cpu.stat", "usage_usec") / 1e6
-    with contextlib.suppress(OSError, ValueError):  # version 1
-        return int((group / "cpuacct.usage").read_text()) / 1e9
+    with contextlib.suppress(OSError, ValueError):
+        # Version 1 counts the time in a controller of its own, which need not be mounted with the one that limits it.
+        counting_group = machine.CGROUPS / "cpuacct" / group.relative_to(machine.CGROUPS / "cpu")
+        return int((counting_group / "cpuacct.usage").read_text()) / 1e9
     return None
 
 
