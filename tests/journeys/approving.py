@@ -13,10 +13,13 @@ from api.hub import Operator, install
 from umbel_cluster import charts, plane
 from umbel_cluster.api import Api, serving
 
+from .balancer import Balancer
 from .place import CODE
-from .server_pods import running_servers
+from .server_pods import DEFAULT, running_servers
 from .table import POLICY
 from .test_agents import HubWithAgents
+
+SERVER_PORT = 8443
 
 
 class ApprovingHub(HubWithAgents):
@@ -38,6 +41,24 @@ class ApprovingHub(HubWithAgents):
 
     def clients_of(self, silo: str) -> list[int]:
         return running(self._agents[silo].state_dir)
+
+    def epochs_of(self, silo: str) -> list[int]:
+        """Returns the rounds whose training slow_client.py has begun in this silo."""
+        file = self.data / silo / "epochs"
+        return [int(line) for line in file.read_text().split()] if file.exists() else []
+
+    @contextlib.contextmanager
+    def load_balancer(self, silo: str) -> Iterator[Balancer]:
+        """It can cut this silo's link. It listens at the address of the job's admin Service, where the port is free."""
+        client = self.api.client
+        services = [f"{DEFAULT}/services/{self.name}-{name}" for name in ("admin", "server")]
+        self.until(lambda: all(map(client.find, services)), "the Services")
+        address, server = ((client.find(path) or {})["spec"]["clusterIP"] for path in services)
+        balancer = Balancer((address, SERVER_PORT), (server, SERVER_PORT), lambda: self.clients_of(silo))
+        with contextlib.closing(balancer):
+            status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
+            assert client.status("PATCH", f"{services[1]}/status", status) == 200
+            yield balancer
 
 
 @contextlib.contextmanager

@@ -3,6 +3,7 @@ it. Volumes become folders, and the server listens at its Services' addresses, w
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import re
@@ -11,11 +12,13 @@ import sys
 import threading
 import time
 from base64 import b64decode
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from umbel_cluster.api import Api
+from umbel_cluster.tools import ClusterError
 
+from umbel_operator.cli.results import volume_reader
 from umbel_operator.conditions import timestamp
 
 from .place import CODE
@@ -94,7 +97,10 @@ def running_servers(api: Api, folder: Path) -> Iterator[dict[str, ServerPod]]:
 
     def follow() -> None:
         while not done.wait(0.2):
-            wanted = {pod["metadata"]["uid"]: pod for pod in api.client.listed(f"{DEFAULT}/pods")}
+            try:
+                wanted = {pod["metadata"]["uid"]: pod for pod in api.client.listed(f"{DEFAULT}/pods")}
+            except ClusterError:  # pods run on while the API server restarts
+                continue
             for uid in running.keys() - wanted.keys():
                 running.pop(uid).end()
             for uid in wanted.keys() - running.keys():
@@ -113,3 +119,20 @@ def running_servers(api: Api, folder: Path) -> Iterator[dict[str, ServerPod]]:
         thread.join()
         for pod in running.values():
             pod.end()
+
+
+@contextlib.asynccontextmanager
+async def read_volume_folder(
+    folder: Path, _: object, claim: volume_reader.VolumeClaim, command: list[str]
+) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Stands in for `volume_reader.output`, which needs a node. ``folder``: that of `running_servers`."""
+    words = [word.replace(volume_reader.ROOT + "/", f"{folder}/{claim.name}/") for word in command]
+    program = sys.executable if words[0] == "python3" else words[0]
+    process = await asyncio.create_subprocess_exec(program, *words[1:], stdout=asyncio.subprocess.PIPE)
+    printed, _ = await process.communicate()
+    assert process.returncode == 0
+
+    async def output() -> AsyncIterator[bytes]:
+        yield printed
+
+    yield output()

@@ -6,7 +6,6 @@ With UMBEL_TEST_LONG_ROUNDS=1 the outage takes over a minute, and the round long
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 from collections.abc import Iterator
@@ -22,7 +21,6 @@ from . import datasets
 from .approving import ApprovingHub, approving_hub
 from .balancer import Balancer
 from .local import Simulation
-from .server_pods import DEFAULT
 from .table import ROUNDS, SILOS, Object
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
@@ -35,7 +33,6 @@ SLOW_EPOCH_SECONDS = 180 if IS_LONG else 0  # at least; it also lasts until all 
 
 JOB = "long-round"
 SLOWEST = SILOS[-1]
-PORT = 8443
 
 
 @pytest.fixture
@@ -45,28 +42,10 @@ def hub(tmp_path: Path) -> Iterator[ApprovingHub]:
         yield running
 
 
-def epochs_of(hub: ApprovingHub, silo: str) -> list[int]:
-    file = hub.data / silo / "epochs"
-    return [int(line) for line in file.read_text().split()] if file.exists() else []
-
-
 def deadline(hub: ApprovingHub) -> float:
     """Returns the deadline of the open round as the job's status has it, or 0."""
     text = hub.job().get("status", {}).get("round", {}).get("deadline")
     return seconds(text) if text else 0.0
-
-
-@contextlib.contextmanager
-def load_balancer(hub: ApprovingHub) -> Iterator[Balancer]:
-    """It listens at the address of the admin Service, which is this job's own and has the port free."""
-    client = hub.api.client
-    services = [f"{DEFAULT}/services/{JOB}-{name}" for name in ("admin", "server")]
-    hub.until(lambda: all(map(client.find, services)), "the Services")
-    address, server = ((client.find(path) or {})["spec"]["clusterIP"] for path in services)
-    with contextlib.closing(Balancer((address, PORT), (server, PORT), lambda: hub.clients_of(SLOWEST))) as balancer:
-        status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
-        assert client.status("PATCH", f"{services[1]}/status", status) == 200
-        yield balancer
 
 
 def manifest() -> Object:
@@ -87,7 +66,7 @@ def undisturbed_model(folder: Path) -> object:
 
 
 def disturb_round_two(hub: ApprovingHub, balancer: Balancer) -> None:
-    hub.until(lambda: all(2 in epochs_of(hub, silo) for silo in SILOS), "round 2 in every silo")
+    hub.until(lambda: all(2 in hub.epochs_of(silo) for silo in SILOS), "round 2 in every silo")
     began = time.monotonic()
     clients = {silo: hub.clients_of(silo) for silo in SILOS}
     hub.until(lambda: hub.job()["status"]["round"]["number"] == 1 and deadline(hub), "its deadline in the status")
@@ -113,11 +92,11 @@ def test_no_training_and_no_silo_is_lost(hub: ApprovingHub, tmp_path: Path) -> N
     job = manifest()
     job["spec"]["server"] = {"expose": {"type": "LoadBalancer"}}
     hub.prepare(job)
-    slow = hub.data / SLOWEST / "slow"
+    slow = hub.data / SLOWEST / "slow-2"
     slow.touch()
     hub.apply(job)
     try:
-        with load_balancer(hub) as balancer:
+        with hub.load_balancer(SLOWEST) as balancer:
             hub.approve(JOB)
             disturb_round_two(hub, balancer)
             slow.unlink()
@@ -126,7 +105,7 @@ def test_no_training_and_no_silo_is_lost(hub: ApprovingHub, tmp_path: Path) -> N
         print(hub.story())
         raise
     assert ending.outcome == "Complete"
-    assert {silo: epochs_of(hub, silo) for silo in SILOS} == {silo: [1, 2, 3] for silo in SILOS}
+    assert {silo: hub.epochs_of(silo) for silo in SILOS} == {silo: [1, 2, 3] for silo in SILOS}
     committed = [entry for entry in hub.job()["status"]["history"] if entry["outcome"] == "Committed"]
     assert [entry["members"]["full"] for entry in committed] == [len(SILOS)] * ROUNDS
     assert ending.result == undisturbed_model(tmp_path / "undisturbed")

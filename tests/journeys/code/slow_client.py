@@ -1,4 +1,4 @@
-"""The client of line_client.py. It notes each epoch that it begins, and a test decides when its second one ends."""
+"""The client of line_client.py. It notes each epoch that it begins, and a test decides when each one ends."""
 
 import time
 from pathlib import Path
@@ -10,7 +10,7 @@ class SlowLine(Line):
     def fit(self, parameters, ctx):
         with Path(ctx.dataset.path, "epochs").open("a") as epochs:
             print(ctx.round, file=epochs)
-        while ctx.round == 2 and Path(ctx.dataset.path, "slow").exists():
+        while Path(ctx.dataset.path, f"slow-{ctx.round}").exists():
             time.sleep(0.1)
         return super().fit(parameters, ctx)
 
