@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import json
 from collections.abc import AsyncIterator
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from umbel_operator.cli.results import volume_reader
+from umbel_operator.cli.results import job_results, volume_reader, volumes
 from umbel_operator.kube import ApiError
 
 
@@ -15,17 +18,31 @@ def running(container: str) -> dict:
     return {"status": {"containerStatuses": [{"name": container, "state": {"running": {}}}]}}
 
 
-async def test_a_reading_that_the_servers_end_cuts_is_repeated_on_its_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def cut_by_the_servers_end(printed: bytes, monkeypatch: pytest.MonkeyPatch) -> volume_reader.VolumeClaim:
+    """Returns a claim whose server ends after the first byte of a reading."""
+
     async def read(kube: object, namespace: str, pod: str, container: str, command: list[str]) -> AsyncIterator[bytes]:
-        yield b"one "
+        yield printed[:1]
         if container == "server":
             raise ApiError(500, "CommandFailed", "exit code 137")
-        yield b"two"
+        yield printed[1:]
 
     monkeypatch.setattr(volume_reader, "read", read)
-    kube = AsyncMock(get=AsyncMock(return_value=running("reader")))
     spec = {"nodeName": "a", "volumes": [{"persistentVolumeClaim": {"claimName": "model"}}]}
     server = {"metadata": {"name": "server-0"}, "spec": spec, **running("server")}
-    claim = volume_reader.VolumeClaim("model", "default", "image", user=server)
+    return volume_reader.VolumeClaim("model", "default", "image", user=server)
+
+
+async def test_a_reading_that_the_servers_end_cuts_is_repeated_on_its_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    claim = cut_by_the_servers_end(b"one two", monkeypatch)
+    kube = AsyncMock(get=AsyncMock(return_value=running("reader")))
     assert await volume_reader.read_files(kube, claim, "history") == b"one two"
     assert kube.create.call_args.args[0]["spec"]["nodeName"] == "a"
+
+
+async def test_the_results_of_an_analysis_are_read_again_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    printed = json.dumps({job_results.RESULT: base64.b64encode(b"{}").decode()}).encode()
+    monkeypatch.setattr(volumes, "claim", AsyncMock(return_value=cut_by_the_servers_end(printed, monkeypatch)))
+    kube = AsyncMock(get=AsyncMock(return_value=running("reader")))
+    volume = Mock(digest=f"sha256:{hashlib.sha256(b'{}').hexdigest()}")
+    assert await job_results.read(kube, volume, "image") == {job_results.RESULT: b"{}"}

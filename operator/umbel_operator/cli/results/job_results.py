@@ -31,8 +31,7 @@ def has_results(volume: volumes.ModelVolume) -> bool:
 async def read(kube: Kube, volume: volumes.ModelVolume, image: str) -> dict[str, bytes]:
     """Returns the files by their names. Raises CliError or ApiError."""
     command = ["python3", "-c", PRINT_RESULTS, f"{volume_reader.ROOT}/job/results"]
-    async with volume_reader.output(kube, await volumes.claim(kube, volume, image), command) as blocks:
-        printed = json.loads(b"".join([block async for block in blocks]))
+    printed = json.loads(await volume_reader.read_output(kube, await volumes.claim(kube, volume, image), command))
     found = {Path(name).name: base64.b64decode(content) for name, content in printed.items()}
     if f"sha256:{hashlib.sha256(found.get(RESULT, b'')).hexdigest()}" != volume.digest:
         remedy = "try again; if it stays so, restore the volume from a backup, or run the job again"

@@ -96,18 +96,23 @@ async def _begun(blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes] | None:
 
 async def read_files(kube: Kube, claim: VolumeClaim, *paths: str) -> bytes:
     """Returns the content of those files that exist, one after the other."""
+    return await read_output(kube, claim, printing(*paths))
+
+
+async def read_output(kube: Kube, claim: VolumeClaim, command: list[str]) -> bytes:
+    """Returns all that the command prints. It may be run twice. Raises CliError or ApiError."""
     try:
-        return await _read_whole(kube, claim, paths)
+        return await _read_whole(kube, claim, command)
     except ApiError as error:
         if error.status == 403 or claim.user is None:
             raise
     # A server ends soon after its job, and that may be in the middle of a reading. Then a pod of our own reads.
     stopped = {**claim.user, "status": {}}
-    return await _read_whole(kube, replace(claim, user=stopped), paths)
+    return await _read_whole(kube, replace(claim, user=stopped), command)
 
 
-async def _read_whole(kube: Kube, claim: VolumeClaim, paths: tuple[str, ...]) -> bytes:
-    async with output(kube, claim, printing(*paths)) as blocks:
+async def _read_whole(kube: Kube, claim: VolumeClaim, command: list[str]) -> bytes:
+    async with output(kube, claim, command) as blocks:
         return b"".join([block async for block in blocks])
 
 
