@@ -109,7 +109,7 @@ class Played:
         told, self.told = self.told, lambda: None
         told()
 
-    def set_terms(self, values: Mapping[str, int]) -> None:
+    def apply_edits(self, values: Mapping[str, int]) -> None:
         self.total = values.get("total", self.total)
 
     def set_settings(self, own: Mapping[str, Mapping[str, Any]]) -> None: ...

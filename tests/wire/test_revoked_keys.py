@@ -12,7 +12,7 @@ from umbel.common.pinned_keys import NO_KEY, fingerprint
 from umbel.wire import pki, tls
 from umbel.wire.credentials import Credentials
 from umbel_operator.hub.admin import Admin
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 
 from .cohort import SILOS
 from .deployment import JOB, NAMESPACE, Deployment, deployed, eventually, manifest
@@ -25,9 +25,9 @@ async def pin(server: Deployment, files: Credentials | None) -> None:
     """Tells the server the key of silo-1, with the operator's own code."""
     key = fingerprint(x509.load_pem_x509_certificate(files.certificate.read_bytes()).public_key()) if files else NO_KEY
     admin = Admin(lambda: tls.client_context(server.authority.issue(server.folder / "operator", OPERATOR)))
-    terms = ServerTerms(1, frozenset(SILOS), 9, 600, 4, 3, "", keys={"silo-1": key})
+    instructions = ServerInstructions(1, frozenset(SILOS), 9, 600, 4, 3, "", keys={"silo-1": key})
     try:
-        await admin.send(server.endpoints["admin"].removeprefix("https://"), JOB, NAMESPACE, terms)
+        await admin.send(server.endpoints["admin"].removeprefix("https://"), JOB, NAMESPACE, instructions)
     finally:
         await admin.close()
 

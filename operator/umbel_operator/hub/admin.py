@@ -12,7 +12,7 @@ import aiohttp
 from umbel.common.pinned_keys import NO_KEY
 from umbel.errors import UmbelError
 from umbel.wire.pki import server_name
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 from umbel_operator.hub.round_times import COUNTDOWNS
 
 SECONDS = 3.0
@@ -71,28 +71,28 @@ class Admin:
         status = await self._call("GET", address, "/status", job, namespace)
         return {name: status[name] for name in (*READ, *COUNTDOWNS) if name in status}
 
-    async def send(self, address: str, job: str, namespace: str, terms: ServerTerms) -> None:
-        members = terms.members
+    async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
+        members = instructions.members
         try:
-            await self._call("PUT", address, "/keys", job, namespace, terms.keys)
+            await self._call("PUT", address, "/keys", job, namespace, instructions.keys)
         except Unknown:  # an earlier version, which can shut out a silo only as a whole
-            members -= {silo for silo, pin in terms.keys.items() if pin == NO_KEY}
+            members -= {silo for silo, pin in instructions.keys.items() if pin == NO_KEY}
         spec = {
-            "total": terms.total,
-            "activeDeadlineSeconds": terms.deadline,
-            "updates": terms.updates,
-            "quorum": terms.quorum,
-            "output": terms.output,
-            **terms.timeouts,
+            "total": instructions.total,
+            "activeDeadlineSeconds": instructions.deadline,
+            "updates": instructions.updates,
+            "quorum": instructions.quorum,
+            "output": instructions.output,
+            **instructions.timeouts,
         }
         await self._call("PUT", address, "/spec", job, namespace, spec)
         with contextlib.suppress(Unknown):  # an earlier version, in which no silo has settings of its own
-            await self._call("PUT", address, "/settings", job, namespace, terms.settings)
+            await self._call("PUT", address, "/settings", job, namespace, instructions.settings)
         with contextlib.suppress(Unknown):  # an earlier version, which waits only for gatherSeconds
-            await self._call("PUT", address, "/starting", job, namespace, sorted(terms.starting))
+            await self._call("PUT", address, "/starting", job, namespace, sorted(instructions.starting))
         await self._call("PUT", address, "/members", job, namespace, sorted(members))
         with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
-            await self._call("PUT", address, "/queued", job, namespace, sorted(terms.queued))
+            await self._call("PUT", address, "/queued", job, namespace, sorted(instructions.queued))
 
     async def _call(self, method: str, address: str, path: str, job: str, namespace: str, body: Any = None) -> Any:
         if self._session is None:

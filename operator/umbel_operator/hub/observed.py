@@ -89,7 +89,7 @@ class Observed:
     request_faults: Mapping[str, str] = field(default_factory=dict)  # why certificate requests were refused, by client
     addresses: tuple[str, ...] = ()  # the addresses of the hub's nodes, the preferred one first
     applied: Mapping[Key, AppliedDigest] = field(default_factory=dict)  # what this process has applied
-    terms: ServerTerms | None = None  # what this process has told the server
+    instructions: ServerInstructions | None = None  # what this process has told the server
     occupants: Mapping[Key, Occupant] = field(default_factory=dict)  # objects that already have a name the job needs
     write_failures: Mapping[Key, WriteFailure] = field(default_factory=dict)  # failed writes of FederatedClients
     config_failures: int = 0  # how often in a row the server has exited with status 2
@@ -114,7 +114,7 @@ def with_written(seen: Observed, written: Iterable[Object]) -> Observed:
 
 
 @dataclass(frozen=True, slots=True)
-class ServerTerms:
+class ServerInstructions:
     """The members and the current settings of a job, as the operator sends them to its server.
 
     ``epoch``: the server epoch. ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``:

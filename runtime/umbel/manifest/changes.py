@@ -48,7 +48,7 @@ def _bounds(part: type[Part], field: str) -> tuple[int, int]:
 
 
 # The bounds of the numbers that may change while a server runs. Updates and quorum follow from the number of silos.
-TERM_BOUNDS = {
+EDIT_BOUNDS = {
     "total": _bounds(Rounds, "total"),
     "activeDeadlineSeconds": _bounds(Spec, "active_deadline_seconds"),
     "updates": _bounds(Rounds, "updates"),

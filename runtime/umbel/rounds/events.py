@@ -231,7 +231,7 @@ class StartingChanged:
 class SettingsEdited:
     """The event that fields of the manifest were edited while the job runs.
 
-    ``values``: the new numbers, by the names in `umbel.manifest.changes.TERM_BOUNDS`. What is left out keeps its value.
+    ``values``: the new numbers, by the names in `umbel.manifest.changes.EDIT_BOUNDS`. What is left out keeps its value.
     Updates and quorum follow from the number of silos.
     """
 

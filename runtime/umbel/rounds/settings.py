@@ -98,8 +98,8 @@ class RoundSettings:
     def _value(self, name: str) -> float:
         return self._saved.edited(name, self._manifest[name])
 
-    def would_change(self, term: str, value: float) -> bool:
-        return value != self._value(term)
+    def would_change(self, name: str, value: float) -> bool:
+        return value != self._value(name)
 
     def edit(self, event: ev.Edit) -> bool:
         """Apply an edit. Returns whether it changed anything."""

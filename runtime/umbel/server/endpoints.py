@@ -15,7 +15,7 @@ from typing import Any
 from aiohttp import web
 
 from umbel.job import JobError
-from umbel.manifest.changes import TERM_BOUNDS
+from umbel.manifest.changes import EDIT_BOUNDS
 from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.manifest.fields.scalars import MAX_URI
 from umbel.rounds.events import UNSET
@@ -134,7 +134,7 @@ def _routes(control: OperatorControl) -> list[web.RouteDef]:
         edits, output = edits_of(await _json(request))
         if edits:
             try:
-                control.set_terms(edits)
+                control.apply_edits(edits)
             except JobError as error:
                 raise web.HTTPBadRequest(text=f"{error}\n") from None
         if output is not None:
@@ -192,14 +192,14 @@ def settings_of(body: Any) -> dict[str, dict[str, Any]]:
 
 def edits_of(body: Any) -> tuple[dict[str, float], str | None]:
     """Returns the changed numbers, and the URI of ``output``; None if it is not in the body. Raises HTTPBadRequest."""
-    if not isinstance(body, dict) or not body.keys() <= {*TERM_BOUNDS, "output"}:
-        raise web.HTTPBadRequest(text=f"the body must be an object with some of {', '.join(TERM_BOUNDS)}, output\n")
+    if not isinstance(body, dict) or not body.keys() <= {*EDIT_BOUNDS, "output"}:
+        raise web.HTTPBadRequest(text=f"the body must be an object with some of {', '.join(EDIT_BOUNDS)}, output\n")
     numbers = {name: value for name, value in body.items() if name != "output"}
     for name, value in numbers.items():
         if name == "gatherSeconds" and value is None:
             numbers[name] = UNSET
             continue
-        low, high = TERM_BOUNDS[name]
+        low, high = EDIT_BOUNDS[name]
         types, kind = ((int, float), "a number") if name == "graceSeconds" else ((int,), "an integer")
         if type(value) not in types or not low <= value <= high:
             raise web.HTTPBadRequest(text=f"{name} must be {kind} from {low} to {high}\n")

@@ -7,15 +7,15 @@ from typing import Any, Protocol
 
 from umbel.common.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
-from umbel.manifest.changes import TERM_BOUNDS
+from umbel.manifest.changes import EDIT_BOUNDS
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import Publication
 
-# The field that was edited, by the term that changed.
-EDITED_FIELDS = {name: name for name in TERM_BOUNDS} | {"updates": "silos", "quorum": "silos"}
+# The field that was edited, by the name of the number that changed.
+EDITED_FIELDS = {name: name for name in EDIT_BOUNDS} | {"updates": "silos", "quorum": "silos"}
 
 
 class ControlledEngine(Protocol):
@@ -27,7 +27,7 @@ class ControlledEngine(Protocol):
     @property
     def members_known(self) -> bool: ...
 
-    def would_change(self, term: str, value: float) -> bool: ...
+    def would_change(self, name: str, value: float) -> bool: ...
 
 
 class ControlledDriver(Protocol):
@@ -59,7 +59,7 @@ class OperatorControl:
         self._driver.feed(event)
 
     def status(self) -> dict[str, Any]:
-        return self._publication.status(self._driver.view()) | {"editable": sorted(TERM_BOUNDS)}
+        return self._publication.status(self._driver.view()) | {"editable": sorted(EDIT_BOUNDS)}
 
     def set_members(self, silos: frozenset[str]) -> None:
         if self._driver.engine.members_known and silos != self._members:
@@ -90,13 +90,13 @@ class OperatorControl:
         """Only the first round waits for them, so that a silo that approves late holds up nobody."""
         self._driver.feed(ev.StartingChanged(silos, first_round_only=True))
 
-    def set_terms(self, values: Mapping[str, float]) -> None:
+    def apply_edits(self, values: Mapping[str, float]) -> None:
         """``values``: the new numbers, as in `ev.SettingsEdited`. Raises JobError, and then changes nothing."""
         if "quorum" in values and values["quorum"] < self._driver.engine.least_quorum:
             least = self._driver.engine.least_quorum
             fault = f"{values['quorum']} is less than spec.privacy.minCohort and spec.strategy allow"
             raise JobError([Fault("quorum", fault, f"use at least {least}")])
-        edited = {EDITED_FIELDS[term] for term in values if self._driver.engine.would_change(term, values[term])}
+        edited = {EDITED_FIELDS[name] for name in values if self._driver.engine.would_change(name, values[name])}
         for field in sorted(edited):
             self._log("edited", what=field)
         self._driver.feed(ev.SettingsEdited(values))

@@ -48,7 +48,7 @@ class Recorder:
     def set_queued(self, silos: frozenset[str]) -> None:
         self.calls.append(("queued", silos))
 
-    def set_terms(self, values: Mapping[str, int]) -> None:
+    def apply_edits(self, values: Mapping[str, int]) -> None:
         self.calls.append(("terms", values))
 
     def set_output(self, uri: str) -> None:

@@ -127,9 +127,9 @@ class JobController:
             if before.status is not None:
                 self.cache.staleness.pod_changed()  # the pod's status may say why the server does not answer
         self.cache.store_server(answer)
-        terms = self.writes.terms
-        if terms is not None and answer.status is not None and terms.epoch != answer.status["epoch"]:
-            self.writes.terms = None  # the server has restarted and has to be told its terms again
+        instructions = self.writes.instructions
+        if instructions is not None and answer.status is not None and instructions.epoch != answer.status["epoch"]:
+            self.writes.instructions = None  # the server has restarted and needs its instructions again
 
     def _completed(self, observed: Observed, now: float) -> Observed:
         """Adds what was not read from the API server: certificates, silos, and what this process has written."""
@@ -149,7 +149,7 @@ class JobController:
             certificates=certificates,
             request_faults=faults,
             applied=self.writes.applied,
-            terms=self.writes.terms,
+            instructions=self.writes.instructions,
             write_failures=self.writes.failures,
             config_failures=self.cache.config_failures.count,
             invalid=self.writes.invalid,

@@ -18,10 +18,10 @@ from umbel_operator import logs, names
 from umbel_operator.conditions import shortened, timestamp
 from umbel_operator.digest import AppliedDigest, digest, stored
 from umbel_operator.hub.admin import Admin
-from umbel_operator.hub.observed import Key, Object, ServerTerms, WriteFailure, key
+from umbel_operator.hub.observed import Key, Object, ServerInstructions, WriteFailure, key
 from umbel_operator.hub.planning.created_fields import count_as_applied
 from umbel_operator.hub.planning.ownership import belongs, occupant
-from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, Orphan, RecordEvent, SendTerms, SetStatus
+from umbel_operator.hub.planning.plan import Apply, Delete, InstructServer, JobPlan, Orphan, RecordEvent, SetStatus
 from umbel_operator.kube import FEDERATED_CLIENT, KINDS, PVC, SERVICE, ApiError, Kube
 
 LAST = ("StatefulSet", "FederatedClient")  # written after the objects that their pods need
@@ -38,12 +38,12 @@ MESSAGE_CHARACTERS = 200  # the API server's message about one silo is cut to th
 class WriteRecord:
     """The record of what this process has written for one job.
 
-    ``applied``: digests of the objects. ``terms``: what the job's server was told last. ``failures``: the failed writes
-    to FederatedClients. ``invalid``: what the API server rejected about an object that the server needs.
+    ``applied``: digests of the objects. ``instructions``: what the job's server was told last. ``failures``: the failed
+    writes to FederatedClients. ``invalid``: what the API server rejected about an object that the server needs.
     """
 
     applied: dict[Key, AppliedDigest]
-    terms: ServerTerms | None = None
+    instructions: ServerInstructions | None = None
     failures: dict[Key, WriteFailure] = field(default_factory=dict)
     invalid: str = ""
 
@@ -83,10 +83,10 @@ class PlanExecutor:
                 case Orphan(kind, namespace, name, uid):
                     unowned = {"metadata": {"uid": uid, "ownerReferences": None}}
                     await self._kube.patch(BY_NAME[kind], name, namespace, unowned)
-                case SendTerms(terms):
+                case InstructServer(instructions):
                     if address is not None:
-                        await self._admin.send(address, meta["name"], meta["namespace"], terms)
-                        writes.terms = terms
+                        await self._admin.send(address, meta["name"], meta["namespace"], instructions)
+                        writes.instructions = instructions
                 case RecordEvent():
                     await self._record_event(obj, action)
                 case SetStatus(status):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from umbel_operator.hub.observed import Key, ServerTerms
+from umbel_operator.hub.observed import Key, ServerInstructions
 from umbel_operator.hub.planning.turns import Turn
 
 Object = dict[str, Any]
@@ -45,11 +45,11 @@ class Orphan:
 
 
 @dataclass(frozen=True, slots=True)
-class SendTerms:
+class InstructServer:
     """An action that tells the job's server which silos are members, and the settings that may change while the job
     runs."""
 
-    terms: ServerTerms
+    instructions: ServerInstructions
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class SetStatus:
     status: Object
 
 
-Action = Apply | Delete | Orphan | SendTerms | RecordEvent | SetStatus
+Action = Apply | Delete | Orphan | InstructServer | RecordEvent | SetStatus
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,7 +42,7 @@ from umbel_operator.digest import digest
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import server
 from umbel_operator.hub.manifests.common import JobIdentity
-from umbel_operator.hub.observed import Object, Observed, ServerTerms, key
+from umbel_operator.hub.observed import Object, Observed, ServerInstructions, key
 from umbel_operator.hub.planning import earlier_job, objects, server_pod, status
 from umbel_operator.hub.planning.admission import admission, starting_silos, while_waiting
 from umbel_operator.hub.planning.endpoint import endpoint
@@ -54,9 +54,9 @@ from umbel_operator.hub.planning.plan import (
     Action,
     Apply,
     Delete,
+    InstructServer,
     JobPlan,
     RecordEvent,
-    SendTerms,
     SetStatus,
 )
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
@@ -125,7 +125,7 @@ def _plan_job(obj: Object, observed: Observed, pod: PodState, settings: HubSetti
     actions = [*objects.writes(view, [target for target in wanted if key(target) not in settled])]
     actions += objects.clients_to_delete(view)
     actions += objects.lost_pod(view)
-    actions += _plan_server_terms(view)
+    actions += _plan_server_instructions(view)
     actions += _status_actions(obj, status.build(view, pod, waiting))
     actions += _announce_defaults(view)
     lingering = stage.outcome is not None and stage.server_runs
@@ -334,7 +334,7 @@ def _expires(obj: Object) -> float | None:
 # ---- the server and the status
 
 
-def _plan_server_terms(view: JobView) -> Iterator[SendTerms]:
+def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
     answer = view.observed.server.status
     if answer is None or answer["phase"] in ("Complete", "Failed") or answer.get("uid") != view.identity.uid:
         return
@@ -342,7 +342,7 @@ def _plan_server_terms(view: JobView) -> Iterator[SendTerms]:
         return  # a server opens no round before it knows its members
     spec = view.job.spec
     rounds = view.job.spec.rounds
-    wanted = ServerTerms(
+    wanted = ServerInstructions(
         answer["epoch"],
         view.members,
         rounds.total,
@@ -356,8 +356,8 @@ def _plan_server_terms(view: JobView) -> Iterator[SendTerms]:
         starting_silos(view.job, view.silos),
         timeouts_to_send(view),
     )
-    if wanted != view.observed.terms:
-        yield SendTerms(wanted)
+    if wanted != view.observed.instructions:
+        yield InstructServer(wanted)
 
 
 def _announce_defaults(view: JobView) -> list[RecordEvent]:

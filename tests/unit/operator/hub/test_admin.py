@@ -14,11 +14,11 @@ import pytest
 from umbel.server import endpoints
 from umbel.wire import pki
 from umbel_operator.hub.admin import Admin, Unreachable
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 
 DOMAIN = "umbel.local"
 OWN = {"a": {"rate": 0.1}}
-TERMS = ServerTerms(1, frozenset({"a", "b"}), 7, 600, 2, 2, "", frozenset({"b"}), OWN)
+INSTRUCTIONS = ServerInstructions(1, frozenset({"a", "b"}), 7, 600, 2, 2, "", frozenset({"b"}), OWN)
 
 
 class Listener:
@@ -50,7 +50,7 @@ async def server(folder: Path) -> AsyncIterator[tuple[Admin, str, Listener]]:
 
 NAME = pki.server_name("digits", "default")
 EARLIER = [
-    ("set_terms", {"total": 7, "activeDeadlineSeconds": 600, "updates": 2, "quorum": 2}),
+    ("apply_edits", {"total": 7, "activeDeadlineSeconds": 600, "updates": 2, "quorum": 2}),
     ("set_output", ""),
     ("set_members", frozenset({"a", "b"})),
 ]
@@ -58,9 +58,9 @@ SETTINGS, QUEUED = ("set_settings", OWN), ("set_queued", frozenset({"b"}))
 STARTING = ("set_starting", frozenset())
 
 
-async def test_all_terms_arrive(tmp_path: Path) -> None:
+async def test_all_instructions_arrive(tmp_path: Path) -> None:
     async with server(tmp_path) as (admin, address, listener):
-        await admin.send(address, "digits", "default", TERMS)
+        await admin.send(address, "digits", "default", INSTRUCTIONS)
         # A member may come in at once, so that its settings have to be there.
         assert listener.heard == [("set_keys", {}), *EARLIER[:-1], SETTINGS, STARTING, EARLIER[-1], QUEUED]
 
@@ -71,9 +71,9 @@ async def test_a_server_of_an_earlier_version_gets_what_it_knows(
     whole, later = endpoints._routes, ("/settings", "/queued", "/keys", "/starting")
     monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path not in later])
     async with server(tmp_path) as (admin, address, listener):
-        await admin.send(address, "digits", "default", TERMS)
+        await admin.send(address, "digits", "default", INSTRUCTIONS)
         assert listener.heard == EARLIER
-        await admin.send(address, "digits", "default", replace(TERMS, keys={"a": "", "b": "0f"}))
+        await admin.send(address, "digits", "default", replace(INSTRUCTIONS, keys={"a": "", "b": "0f"}))
         assert listener.heard[-1] == ("set_members", frozenset({"b"})), "it cannot tell a's revoked key from a new one"
 
 
@@ -81,4 +81,4 @@ async def test_a_missing_path_is_an_error(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(endpoints, "_routes", lambda control: [])
     async with server(tmp_path) as (admin, address, _):
         with pytest.raises(Unreachable, match="/spec"):
-            await admin.send(address, "digits", "default", TERMS)
+            await admin.send(address, "digits", "default", INSTRUCTIONS)

@@ -162,8 +162,8 @@ def test_the_settings_of_a_silo_cannot_change() -> None:
         assert (
             "].config: cannot change once the job exists; change it back" in world.condition("SpecAccepted")["message"]
         )
-        assert world.terms is not None
-        assert world.terms.settings == {"hospital-b": {"rate": 0.1}}
+        assert world.instructions is not None
+        assert world.instructions.settings == {"hospital-b": {"rate": 0.1}}
     world.change(silos=silos(b={"rate": 0.1}))
     world.settle()
     assert not world.has("SpecAccepted")
@@ -181,6 +181,6 @@ def test_a_silo_that_is_added_may_have_settings() -> None:
     world.change(silos=silos(d={"rate": 0.2}))
     world.settle()
     assert not world.has("SpecAccepted")
-    assert world.terms is not None
-    assert world.terms.settings == {"hospital-d": {"rate": 0.2}}
-    assert "hospital-d" in world.terms.members
+    assert world.instructions is not None
+    assert world.instructions.settings == {"hospital-d": {"rate": 0.2}}
+    assert "hospital-d" in world.instructions.members

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from unit.operator.hub.world import NOW, SILOS, Object, World, started
 
-from umbel.manifest.changes import TERM_BOUNDS
+from umbel.manifest.changes import EDIT_BOUNDS
 from umbel_operator.cli.results import job_screen
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.planning.plan import Apply, SetStatus
@@ -18,7 +18,7 @@ HOUR = 3600
 ROUNDS = {"total": 3, "timeoutSeconds": 3 * HOUR, "gatherSeconds": 60}
 EDITED = {"total": 3, "timeoutSeconds": 5 * HOUR, "graceSeconds": 90.5, "gatherSeconds": 900}
 EVALUATION = {"timeoutSeconds": 120}
-EDITABLE = sorted(TERM_BOUNDS)
+EDITABLE = sorted(EDIT_BOUNDS)
 NOISE = {"unit": "Example", "epsilon": 3, "delta": 1e-6, "clip": 1}
 
 
@@ -48,14 +48,14 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
     world.change(rounds=EDITED, evaluation={"timeoutSeconds": HOUR})
     assert [action.obj["kind"] for action in world.plan().actions if isinstance(action, Apply)] == ["ConfigMap"]
     world.settle()
-    assert world.terms is not None
+    assert world.instructions is not None
     expected = {
         "timeoutSeconds": 5 * HOUR,
         "graceSeconds": 90.5,
         "gatherSeconds": 900,
         "evaluationTimeoutSeconds": HOUR,
     }
-    assert world.terms.timeouts == expected
+    assert world.instructions.timeouts == expected
     assert config_map(world)["rounds"].items() >= EDITED.items()
     assert not world.has("SpecAccepted")
 
@@ -64,8 +64,8 @@ def test_an_old_server_gets_the_edits_that_it_knows_and_the_status_names_the_oth
     world = training()
     world.change(rounds={**ROUNDS, "total": 9, "timeoutSeconds": 5 * HOUR}, evaluation={"timeoutSeconds": HOUR})
     world.settle()
-    assert world.terms is not None
-    assert (world.terms.total, world.terms.timeouts) == (9, {})
+    assert world.instructions is not None
+    assert (world.instructions.total, world.instructions.timeouts) == (9, {})
     assert world.said("SpecAccepted") == ("False", "ServerTooOld")
     message = world.condition("SpecAccepted")["message"]
     assert "spec.rounds.timeoutSeconds is still 10800" in message
@@ -102,8 +102,8 @@ def test_the_status_names_the_silos_that_have_not_allowed_a_longer_deadline() ->
     world.settle(agents=False)
     assert world.said("SpecAccepted") == ("False", "DeadlineNotApproved")
     assert "in hospital-a;" in world.condition("SpecAccepted")["message"]
-    assert world.terms is not None
-    assert world.terms.members == set(SILOS)
+    assert world.instructions is not None
+    assert world.instructions.members == set(SILOS)
     world.settle()
     assert (world.has("SpecAccepted"), warnings(world)) == (False, [])
 

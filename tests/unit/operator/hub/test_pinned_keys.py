@@ -10,7 +10,7 @@ import pytest
 
 from umbel.wire import pki
 from umbel_operator.hub.ca.signing import HubCA
-from umbel_operator.hub.planning.plan import SendTerms
+from umbel_operator.hub.planning.plan import InstructServer
 from umbel_operator.hub.planning.reconcile import reconcile
 
 from .world import SETTINGS, started
@@ -27,8 +27,10 @@ def test_only_the_key_of_the_present_request_is_pinned() -> None:
         signed, faults = authority.certificates(world.clients, world.now)
         client["spec"]["certificate"] = signed[name]
         observed = replace(world.observed(), certificates=signed, request_faults=faults)
-        (sent,) = (a for a in reconcile(world.obj, observed, SETTINGS, world.now).actions if isinstance(a, SendTerms))
-        return dict(sent.terms.keys)
+        (sent,) = (
+            a for a in reconcile(world.obj, observed, SETTINGS, world.now).actions if isinstance(a, InstructServer)
+        )
+        return dict(sent.instructions.keys)
 
     for request, key in (pki.new_request(), pki.new_request()):
         public = subprocess.check_output(["openssl", "pkey", "-pubout", "-outform", "DER"], input=key)

@@ -48,7 +48,7 @@ def happen(world: World, event: tuple[Any, ...]) -> None:
         case ("away",):
             world.server = None
         case ("forget",):
-            world.applied, world.terms = {}, None
+            world.applied, world.instructions = {}, None
         case ("lose", kind):
             world.objects.pop((kind, "default", "digits-server"), None)
         case ("fewer",):
@@ -100,7 +100,7 @@ def test_the_final_state_does_not_depend_on_missed_events(events: list[tuple[Any
         world.settle()
         world.serve("Training", 1)
         world.settle()
-        ends.append((content(world.objects), content(world.clients), world.status["silos"], world.terms))
+        ends.append((content(world.objects), content(world.clients), world.status["silos"], world.instructions))
     assert ends[0] == ends[1]
     assert len(ends[0][1]) == 4
 

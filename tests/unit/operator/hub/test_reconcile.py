@@ -9,7 +9,7 @@ from unit.operator.hub.world import NOW, SILOS, World, started
 
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
-from umbel_operator.hub.planning.plan import RESYNC_SECONDS, Apply, Delete, RecordEvent, SendTerms, SetStatus
+from umbel_operator.hub.planning.plan import RESYNC_SECONDS, Apply, Delete, InstructServer, RecordEvent, SetStatus
 from umbel_operator.hub.planning.turns import STALL_SECONDS
 
 
@@ -40,9 +40,9 @@ def test_the_passes_settle_and_another_operator_writes_nothing() -> None:
     assert world.plan().actions == ()
     world.applied = {}
     assert world.plan().actions == ()
-    world.terms = None
+    world.instructions = None
     (tell,) = world.plan().actions
-    assert isinstance(tell, SendTerms)
+    assert isinstance(tell, InstructServer)
 
 
 def test_changes_by_others_are_corrected() -> None:
@@ -59,11 +59,11 @@ def test_a_server_is_told_its_members_and_again_after_a_restart() -> None:
     world = World()
     world.settle()
     world.serve()
-    (told,) = [action.terms for action in world.plan().actions if isinstance(action, SendTerms)]
+    (told,) = [action.instructions for action in world.plan().actions if isinstance(action, InstructServer)]
     assert (told.epoch, told.members, told.total) == (1, frozenset(SILOS), 3)
     world.settle()
     world.serve(epoch=2)
-    assert world.plan().actions == (SendTerms(dataclasses.replace(told, epoch=2)),)
+    assert world.plan().actions == (InstructServer(dataclasses.replace(told, epoch=2)),)
 
 
 def report(world: World, silo: str, reason: str) -> None:
@@ -75,7 +75,7 @@ def report(world: World, silo: str, reason: str) -> None:
 
 
 def told_queued(world: World) -> list[frozenset[str]]:
-    return [action.terms.queued for action in world.one_pass().actions if isinstance(action, SendTerms)]
+    return [action.instructions.queued for action in world.one_pass().actions if isinstance(action, InstructServer)]
 
 
 @pytest.mark.parametrize(
@@ -91,16 +91,16 @@ def test_the_server_is_told_which_clients_are_starting(reason: str, is_awaited: 
     world = started()
     report(world, "hospital-b", reason)
     world.one_pass()
-    assert ("hospital-b" in world.terms.starting) == is_awaited
+    assert ("hospital-b" in world.instructions.starting) == is_awaited
     world.change(approvalWaitSeconds=0)
     world.settle()
-    assert not world.terms.starting
+    assert not world.instructions.starting
 
 
 def test_the_server_is_told_which_clients_wait_in_a_queue() -> None:
     world = started()
-    assert world.terms is not None
-    assert world.terms.queued == frozenset()
+    assert world.instructions is not None
+    assert world.instructions.queued == frozenset()
     for reason in ("Queued", "NodesUnavailable", "PendingTimeout"):
         report(world, "hospital-b", reason)
         assert told_queued(world) == ([frozenset({"hospital-b"})] if reason == "Queued" else []), "once"
@@ -117,7 +117,7 @@ def test_a_server_of_another_job_is_ignored() -> None:
     world = World()
     world.settle()
     world.serve("Complete", 3, uid="another")
-    assert not [action for action in world.plan().actions if isinstance(action, SendTerms)]
+    assert not [action for action in world.plan().actions if isinstance(action, InstructServer)]
     world.settle()
     assert not world.has("Complete")
 
@@ -158,7 +158,7 @@ def test_the_status_is_kept_while_the_server_does_not_answer() -> None:
 def test_a_running_server_is_told_changed_settings() -> None:
     world = started()
     world.change(rounds={**world.obj["spec"]["rounds"], "total": 9}, activeDeadlineSeconds=99)
-    tells = [action.terms for action in world.plan().actions if isinstance(action, SendTerms)]
+    tells = [action.instructions for action in world.plan().actions if isinstance(action, InstructServer)]
     assert [(told.total, told.deadline) for told in tells] == [(9, 99)]
 
 

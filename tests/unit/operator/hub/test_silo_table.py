@@ -95,8 +95,8 @@ def test_a_job_that_needs_every_silo_keeps_waiting(spec: Object) -> None:
 
 def test_without_a_wait_the_clients_start_at_once() -> None:
     world = undecided(approvalWaitSeconds=0)
-    assert world.terms is not None
-    assert world.terms.members == set(SILOS[:3])
+    assert world.instructions is not None
+    assert world.instructions.members == set(SILOS[:3])
 
 
 def test_no_client_starts_before_every_live_agent_has_answered_or_has_had_the_time() -> None:

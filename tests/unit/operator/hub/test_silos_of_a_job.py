@@ -9,7 +9,7 @@ from unit.operator.hub.world import SILOS, World, started
 
 from umbel_operator import names
 from umbel_operator.hub.observed import SiloState
-from umbel_operator.hub.planning.plan import Delete, SendTerms
+from umbel_operator.hub.planning.plan import Delete, InstructServer
 
 MISSING = "hospital-b"
 
@@ -56,10 +56,10 @@ def test_a_silo_that_is_not_ready_is_named(
     assert world.said("SilosReady") == ("False", "SomeNotReady")
     assert world.condition("SilosReady")["message"] == message
     assert world.status["silos"]["summary"] == "3/4"
-    assert world.terms is not None
-    assert (MISSING in world.terms.members) == member
+    assert world.instructions is not None
+    assert (MISSING in world.instructions.members) == member
     assert world.desired().get(MISSING) == desired
-    assert len(world.terms.members) == 3 + member
+    assert len(world.instructions.members) == 3 + member
 
 
 def test_a_silo_that_has_not_reported_is_a_member() -> None:
@@ -75,18 +75,18 @@ def test_a_silo_that_leaves_the_job_loses_its_client_and_its_membership() -> Non
     world.change(silos=world.obj["spec"]["silos"][:3])
     plan = world.plan()
     assert Delete("FederatedClient", "umbel-silo-hospital-d", name, f"uid of {name}") in plan.actions
-    assert [a.terms.members for a in plan.actions if isinstance(a, SendTerms)] == [frozenset(SILOS[:3])]
+    assert [a.instructions.members for a in plan.actions if isinstance(a, InstructServer)] == [frozenset(SILOS[:3])]
     world.settle()
     assert sorted(world.desired()) == sorted(SILOS[:3])
 
 
 def test_defaults_follow_the_number_of_silos() -> None:
     world = started(rounds={"total": 3})
-    assert (world.terms.updates, world.terms.quorum) == (4, 3)
+    assert (world.instructions.updates, world.instructions.quorum) == (4, 3)
     more = [{"name": f"late-{n}", "dataset": "digits"} for n in range(4)]
     world.change(silos=[*world.obj["spec"]["silos"], *more])
     world.settle()
-    assert (world.terms.updates, world.terms.quorum) == (8, 6)
+    assert (world.instructions.updates, world.instructions.quorum) == (8, 6)
 
 
 def test_a_client_that_is_being_deleted_is_not_deleted_again() -> None:
@@ -227,8 +227,8 @@ def test_a_job_for_devices_has_a_server_and_no_clients() -> None:
     world.settle()
     assert world.clients == {}
     assert world.condition("SilosReady")["message"] == "devices of pool phones take part"
-    assert world.terms is not None
-    assert (world.terms.members, world.terms.updates) == (frozenset(), 200)
+    assert world.instructions is not None
+    assert (world.instructions.members, world.instructions.updates) == (frozenset(), 200)
 
 
 def test_selected_silos_get_the_selectors_resources() -> None:

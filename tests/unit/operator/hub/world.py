@@ -17,7 +17,7 @@ from umbel_operator.hub.cache.trim import compressed, decompressed, trimmed
 from umbel_operator.hub.observed import (
     Observed,
     ServerAnswer,
-    ServerTerms,
+    ServerInstructions,
     SiloState,
     TlsFiles,
     WriteFailure,
@@ -25,7 +25,7 @@ from umbel_operator.hub.observed import (
 )
 from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.ownership import Occupant
-from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, RecordEvent, SendTerms, SetStatus
+from umbel_operator.hub.planning.plan import Apply, Delete, InstructServer, JobPlan, RecordEvent, SetStatus
 from umbel_operator.hub.planning.reconcile import reconcile
 from umbel_operator.hub.round_times import RoundTimes, update_round_times
 from umbel_operator.hub.settings import HubSettings
@@ -68,7 +68,7 @@ class World:
         self.pod: Object | None = None
         self.pod_node_lost: float | None = None
         self.server: Object | None = None
-        self.terms: ServerTerms | None = None
+        self.instructions: ServerInstructions | None = None
         self.refusing: set[str] = set()
         self.answers: dict[str, str] = {}  # by silo: the reason for which it does not accept the job
         self.events: list[RecordEvent] = []
@@ -148,7 +148,7 @@ class World:
             bundle="bundle",
             certificates=dict.fromkeys(self.clients if self.signs else (), "certificate"),
             applied=self.applied,
-            terms=self.terms,
+            instructions=self.instructions,
             occupants=self.occupants,
             write_failures=self.write_failures,
             config_failures=self.config_failures.count,
@@ -190,8 +190,8 @@ class World:
             case Delete("Pod"):
                 self.deleted.append(action)
                 self.pod, self.server, self.pod_node_lost = _pod(), None, None
-            case SendTerms(terms):
-                self.terms = terms
+            case InstructServer(instructions):
+                self.instructions = instructions
             case SetStatus(status):
                 self.obj = {**self.obj, "status": copy.deepcopy(status)}
             case RecordEvent():

@@ -14,7 +14,7 @@ from umbel.wire.pki import new_request
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.admin import Unreachable
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 from umbel_operator.kube import Object
 
 from .api import Server as Api
@@ -45,7 +45,7 @@ class Process:
     total: int
     runs: float | None = None
     until: float = 0.0
-    told: ServerTerms | None = None
+    told: ServerInstructions | None = None
     has_quorum: bool = False
     ends: list[Object] = field(default_factory=list)
 
@@ -178,7 +178,7 @@ class Cluster:
         ready = {"type": "Ready", "status": str(process.runs is not None)}
         self.api.put({**pod, "status": {"containerStatuses": [container], "conditions": [ready]}})
 
-    def _training_silos(self, uid: str, told: ServerTerms | None) -> Iterator[str]:
+    def _training_silos(self, uid: str, told: ServerInstructions | None) -> Iterator[str]:
         """Yields the silos whose clients can reach the job's server and are members."""
         for client in self.api.all("FederatedClient"):
             spec = client["spec"]
@@ -239,7 +239,7 @@ class Admin:
             raise Unreachable("nobody listens")
         return process.status()
 
-    async def send(self, address: str, job: str, namespace: str, told: ServerTerms) -> None:
+    async def send(self, address: str, job: str, namespace: str, told: ServerInstructions) -> None:
         if (process := self.answering(address)) is None:
             raise Unreachable("nobody listens")
         process.told = told

@@ -22,7 +22,7 @@ from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.admin import Unreachable
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 from umbel_operator.kube import Object
 
 from .api import Server as Api
@@ -58,15 +58,19 @@ class EngineServer:
         self.table = SiloTable(job, truth.saved_table)
         self.started = Clock.time()
         self.connected: set[str] = set()
-        self.terms: ServerTerms | None = None
+        self.instructions: ServerInstructions | None = None
         self._done_at: dict[str, float] = {}  # of the silos that train in the open attempt
         self._delivered: set[str] = set()
 
-    def take_terms(self, terms: ServerTerms) -> None:
-        self.terms = terms
-        values = {"total": terms.total, "updates": terms.updates, "timeoutSeconds": terms.timeouts["timeoutSeconds"]}
+    def take_instructions(self, instructions: ServerInstructions) -> None:
+        self.instructions = instructions
+        values = {
+            "total": instructions.total,
+            "updates": instructions.updates,
+            "timeoutSeconds": instructions.timeouts["timeoutSeconds"],
+        }
         self.play.tell(ev.SettingsEdited(values))
-        self.play.tell(ev.MembersChanged(terms.members))
+        self.play.tell(ev.MembersChanged(instructions.members))
 
     def tick(self, running_clients: set[str]) -> None:
         play = self.play
@@ -105,8 +109,8 @@ class EngineServer:
             elif isinstance(action, do.Fold):
                 self._delivered.add(action.silo)
             elif isinstance(action, do.Commit | do.Abandon):
-                if self.terms and self._done_at.keys() & self.connected:
-                    self.truth.missed_timeouts.add(self.terms.timeouts["timeoutSeconds"])
+                if self.instructions and self._done_at.keys() & self.connected:
+                    self.truth.missed_timeouts.add(self.instructions.timeouts["timeoutSeconds"])
                 self._done_at = {}
             if isinstance(action, do.Commit):
                 self.truth.cohorts.append(self._delivered)
@@ -156,7 +160,7 @@ class EngineCluster(Cluster):
             self._start(pod, process)
             return
         assert self.server is not None
-        self.server.tick(set(self._training_silos(process.training.uid, self.server.terms)))
+        self.server.tick(set(self._training_silos(process.training.uid, self.server.instructions)))
         process.training.rounds = len(self.truth.cohorts)
         if self.server.play.phase not in ("Complete", "Failed"):
             process.runs = Clock.time()
@@ -191,9 +195,9 @@ class EngineAdmin(Admin):
     async def status(self, address: str, job: str, namespace: str) -> dict[str, Any]:
         return self._reach(address).status() | self._cluster.server.status()
 
-    async def send(self, address: str, job: str, namespace: str, told: ServerTerms) -> None:
+    async def send(self, address: str, job: str, namespace: str, told: ServerInstructions) -> None:
         self._reach(address)
-        self._cluster.server.take_terms(told)
+        self._cluster.server.take_instructions(told)
 
 
 class Oracle:
@@ -234,7 +238,7 @@ class Oracle:
         server = self._cluster.server
         is_blocked = self._cluster.truth.admin_port_blocked
         state = job_state(job)
-        has_started = server and (server.terms or Clock.time() > server.started + 20)
+        has_started = server and (server.instructions or Clock.time() > server.started + 20)
         assert not self._lasts("called starting", has_started and "process is starting" in screen), screen
         if self._lasts("blocked", server and is_blocked and not job["spec"].get("suspend"), 45):
             assert state == "ServerNotAnswering", screen

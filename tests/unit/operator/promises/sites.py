@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
-from umbel_operator.hub.observed import ServerTerms
+from umbel_operator.hub.observed import ServerInstructions
 from umbel_operator.kube import Object
 
 from .api import Server as Api
@@ -97,7 +97,7 @@ class Sites(Cluster):
             return "WaitingForTurn", ""
         return "Unschedulable", f"no node of the silo takes the pod: not enough {site.kind}"
 
-    def _training_silos(self, uid: str, told: ServerTerms | None) -> list[str]:
+    def _training_silos(self, uid: str, told: ServerInstructions | None) -> list[str]:
         """A client connects as soon as it has its room, and the server waits for none beyond its quorum."""
         job = next((job for job in self.api.all("FederatedJob") if job["metadata"]["uid"] == uid), None)
         name = job["metadata"]["name"] if job else ""
