@@ -351,8 +351,15 @@ class Federation:
         if not self.case.noise:
             return np.average(losses, weights=examples)
         if self.case.noise == "Member":
-            draws, examples = self.normal(1, "evaluate", round_, "accuracy"), np.ones(len(silos))
-        else:
-            draws = [self.normal(1, "accuracy", round_, name) for name in silos]
+            return self.noisy_mean_of_members(problem.accuracy(losses), round_)
+        draws = [self.normal(1, "accuracy", round_, name) for name in silos]
         right = examples @ problem.accuracy(losses) + self.z_evaluation * np.sum(draws)
         return np.clip(right / examples.sum(), 0, 1)
+
+    def noisy_mean_of_members(self, values, round_):
+        """A noisy sum about 1/2, over a noisy count. A member moves the pair (sum, count · √3/2) by 1 at most."""
+        (total,) = np.sum(values - 0.5) + self.z_evaluation * self.normal(1, "evaluate", round_, "accuracy")
+        width = self.z_evaluation * 2 / np.sqrt(3)
+        (count,) = len(values) + width * self.normal(1, "evaluate", round_, "accuracy", "reporters")
+        divisor = max(count, 3 * width) if len(values) > 3 * width else len(values)
+        return np.clip(0.5 + total / divisor, 0, 1)
