@@ -48,7 +48,7 @@ def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
             key = (int(stored["round"]), int(stored["attempt"]))
         except (ValueError, KeyError, TypeError):
             continue
-        names = (*_COUNTS, *_METRICS) if key[0] == round else _COUNTS
+        names = (*_COUNTS, *_METRICS, "noise") if key[0] == round else _COUNTS
         attempts[key] = {name: stored[name] for name in names if name in stored}
     return [attempts[key] for key in sorted(attempts)]
 
@@ -61,7 +61,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
     # A job that ends early evaluates its last model in a second line of that round.
     for attempt in attempts:
         if attempt["round"] == round and attempt.get("evaluate") and not last.get("evaluate"):
-            last = {**last, "evaluate": attempt["evaluate"]}
+            last = {**last, "evaluate": attempt["evaluate"], "noise": attempt.get("noise")}
     committed.pop(0, None)  # the evaluation of a model that was not trained
     obstacles = list(_find_obstacles(origin, list(committed.values()), round))
     return {
@@ -81,6 +81,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         },
         "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
         **({"gains": origin.gains[str(round)]} if str(round) in origin.gains else {}),
+        **({"metricNoise": dict(last["noise"])} if last.get("noise") else {}),
         "privacy": _describe_privacy(origin, history),
         "personalModels": origin.personal_models,
         "repeatable": not obstacles,
@@ -97,6 +98,8 @@ def narrow_record(record: Record, config: Mapping[str, Any]) -> Record:
     """Returns a silo's copy, which has neither names nor counts of other silos. ``config``: that silo's."""
     narrowed = {name: record[name] for name in _SILO_MAY_KNOW}
     narrowed["metrics"] = {"evaluate": record["metrics"]["evaluate"]}
+    if "metricNoise" in record:
+        narrowed["metricNoise"] = record["metricNoise"]
     narrowed["manifest"] = narrow_to_silo(record["manifest"], config)
     return narrowed
 
