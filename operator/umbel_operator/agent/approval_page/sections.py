@@ -161,15 +161,7 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
             yield Statement(
                 "Local coding", "Umbel's reader maps this silo's table to the study's terms as follows.", mappings
             )
-    more = [
-        *(volume.mount_path for volume in dataset.volumes),
-        *(variable.name for variable in dataset.secret_env),
-    ]
-    if more:
-        yield Statement("Also readable", "The dataset comes with these volumes and credentials.", ", ".join(more))
-    if any(volume.path for volume in dataset.volumes):
-        words = "If one of these volumes holds a Unix socket, such as a database's, the code can connect to it."
-        yield Statement("Sockets", words)
+    yield from _volumes(dataset)
     if request.continues:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
@@ -179,6 +171,26 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
         yield Statement("Last check", words, job.probed)
     elif job.site.container is not None:
         yield Statement("Last check", "This has not been confirmed on the machine. `umbel agent check` tries it.")
+
+
+def _volumes(dataset: SiteDataset) -> Iterator[Statement]:
+    readable = [
+        *(volume.mount_path for volume in dataset.volumes),
+        *(variable.name for variable in dataset.secret_env),
+    ]
+    if readable:
+        yield Statement("Also readable", "The dataset comes with these volumes and credentials.", ", ".join(readable))
+    writable = [
+        f"{volume.mount_path} ({volume.path or volume.volume_claim})"
+        for volume in dataset.volumes
+        if not volume.read_only and not volume.secret
+    ]
+    if writable:
+        words = "The code can also write here, even rows. That stays after the job, and this dataset's jobs share it."
+        yield Statement("Writable", words, ", ".join(writable))
+    if any(volume.path for volume in dataset.volumes):
+        words = "If one of these volumes holds a Unix socket, such as a database's, the code can connect to it."
+        yield Statement("Sockets", words)
 
 
 def _database(site: SiteFile, database: Database) -> Iterator[Statement]:
@@ -222,7 +234,10 @@ def _network(site: SiteFile, dataset: SiteDataset, *, installed: bool) -> Statem
 
 
 def _container_isolation(container: ContainerSettings, app_path: Sequence[str], dataset: SiteDataset) -> Statement:
-    files = "The code runs in a container, without root, and sees no other files of the machine than those above."
+    files = (
+        "The code runs in a container, without root's rights on the machine. Umbel gives it no other files of the "
+        "machine than those above. The engine's own configuration can add more, which the last check lists."
+    )
     if app_path:
         files += f" It also sees {', '.join(app_path)}, whose modules replace the image's."
     files += " Its disk space is not limited, and SELinux does not confine it."

@@ -22,6 +22,9 @@ from unit.operator.agent.silo import NOW, client, pod, site_file
 
 from umbel.cli.main import run
 from umbel.errors import CliError
+from umbel_operator.agent.approval_page.parts import JobSummary
+from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
+from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.backends.container import engine, gpus, runner
 from umbel_operator.agent.backends.container.command_line import NVIDIA, Abilities, gpu_variables
 from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, SPEC, ContainerSpec
@@ -142,6 +145,14 @@ def test_a_result_stands_only_for_the_site_file_that_was_probed(
     ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=[]).keep(tmp_path)
     site = site_file(datasets={"ward": {"path": "/srv/ward"} | dataset}, process={"container": {"options": options}})
     assert (latest_result(site, tmp_path, "ward") is not None) == is_shown
+
+
+def test_the_data_owner_is_told_of_a_writable_volume() -> None:
+    volumes = [{"mountPath": "/cache", "path": "/srv/cache", "readOnly": False}, {"mountPath": "/a", "path": "/srv/a"}]
+    site = site_file(datasets={"named": {"path": "/srv/ward", "volumes": volumes}}, process={"container": {}})
+    page = JobSummary("", "", [], sections(JobAtSilo(request_of(client()), None, site, ""))).text()
+    assert "/cache (/srv/cache)" in page.partition("Writable")[2]
+    assert "/srv/a" not in page
 
 
 def test_the_tightest_limit_above_a_cgroup_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
