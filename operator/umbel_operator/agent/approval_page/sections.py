@@ -195,8 +195,8 @@ def _volumes(dataset: SiteDataset) -> Iterator[Statement]:
 
 def _database(site: SiteFile, database: Database) -> Iterator[Statement]:
     words = (
-        "After the approval, Umbel runs this query of the site file, and the job gets its rows as a file. The job "
-        "cannot change the query. The file is removed when the job ends, or is denied or deleted."
+        "After the approval, Umbel runs this query of the site file, and the job gets its rows as a file. The hub "
+        "has no say in the query. The file is removed when the job ends, or is denied or deleted."
     )
     yield Statement("Query", words, database.query.strip())
     if site.local_code:
@@ -258,7 +258,7 @@ def _addresses(rule: Egress) -> str:
 
 
 def _kept(job: JobAtSilo) -> Iterator[Statement]:
-    until = "until the silo's administrator removes it" if job.site.retain_state else "until the hub deletes the job"
+    until = "until removed by the silo's administrator" if job.site.retain_state else "until the hub deletes the job"
     state = f"The client's state, which can hold the final model and values computed from the data, stays {until}."
     yield Statement("In this silo", f"{state} The audit record, and a ledger of spent privacy, stay for good.")
     if job.request.keep_files:

@@ -128,7 +128,7 @@ def _judge_user(report: ProbeReport) -> Iterator[Finding]:
         yield Finding("user", "warning", "the job runs as root; check the agent's user and the engine's options")
     if report.capabilities:
         fault = f"the job has {report.capabilities.bit_count()} of root's special rights"
-        yield Finding("capabilities", "warning", f"{fault}; check the engine's options for --privileged or --cap-add")
+        yield Finding("capabilities", "warning", f"{fault}; take out the engine's option that grants them")
     elif report.can_gain_privileges:
         yield Finding("capabilities", "warning", "none, but a setuid program in the image could gain some")
     else:
