@@ -222,7 +222,7 @@ def _condition(turn: Turn) -> Condition:
     if turn.stage == "Asking":
         return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos have not answered yet")
     if turn.stage == "Trying":
-        return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos are starting its clients")
+        return Condition(reasons.ADMITTED, "False", reasons.STARTING, "the silos are starting their clients")
     if turn.stepped_back is not None:
         message = "it could not open a round in time, so other jobs go first; then it tries again"
     elif turn.stage == "Blocked":

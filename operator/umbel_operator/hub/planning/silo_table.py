@@ -51,6 +51,16 @@ def rows(view: JobView) -> list[dict[str, str]]:
     return table
 
 
+def with_connected_as_ready(silos: Iterable[SiloStatus], table: Iterable[Object]) -> list[SiloStatus]:
+    """An agent may report a client as starting when it already trains. The server knows better."""
+    connected = {row["name"] for row in table if row["state"] == silo_rows.CONNECTED}
+
+    def is_reported_late(silo: SiloStatus) -> bool:
+        return silo.participant.name in connected and silo.reason in BEFORE_PLACEMENT
+
+    return [replace(silo, ready=True, reason="Running") if is_reported_late(silo) else silo for silo in silos]
+
+
 def _remembered(view: JobView, row: Object) -> SiloRow:
     """Returns what is still known of a silo while the server does not answer."""
     last = SiloRow.read(row)

@@ -4,6 +4,7 @@ Pure."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from umbel.common.silo_rows import CONNECTED, NONE, read_all
@@ -59,6 +60,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     answer = server.status or {}
     initial = answer.get("initial") or {}
     rows = silo_table.rows(view)
+    view = replace(view, silos=silo_table.with_connected_as_ready(view.silos, rows))
     conditions = [*_conditions(view, pod, waiting, before), *_outside_interference(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
     conditions += _edits_without_effect(view)

@@ -9,7 +9,9 @@ import pytest
 
 from umbel.common import silo_rows
 from umbel_operator.cli.results import job_screen
+from umbel_operator.conditions import find
 from umbel_operator.hub.planning.admission import ANSWER_SECONDS
+from umbel_operator.hub.planning.plan import SetStatus
 
 from .world import SILOS, World, started
 
@@ -255,3 +257,13 @@ def test_silos_that_load_their_data_have_no_problem_with_the_network(state: str,
     world.serve("Gathering", silos=all_with(state=state))
     world.settle()
     assert ("check that they can reach" in screen(world)) == advises
+
+
+def test_a_connected_silo_is_ready_although_its_agent_still_reports_a_pending_pod() -> None:
+    world = started()
+    world.serve("Training", 1, silos=[*all_with(state="Connected")[:-1], {"name": LAST, "state": "Starting"}])
+    for client in world.clients.values():
+        client["status"]["conditions"][-1] = {"type": "Ready", "status": "False", "reason": "Pending"}
+    (written,) = (action.status for action in world.plan().actions if isinstance(action, SetStatus))
+    assert written["silos"]["summary"] == "3/4"
+    assert find(written["conditions"], "SilosReady")["message"] == f"{LAST}: Pending"
