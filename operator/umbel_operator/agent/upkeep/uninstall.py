@@ -130,7 +130,9 @@ async def remove_local_clients(
 def describe_remains(directory: StateDirectory, site: SiteFile) -> Iterator[str]:
     """Yields what stays on a machine after its agent was uninstalled. Raises OSError."""
     yield f"the audit record, in {RecordFolder(directory.path).where}"
-    yield f"the ledger of spent privacy, if any was spent, in {PrivacyFolder(directory.path).where}"
+    yield f"the ledger of spent privacy and of shared trials, if any, in {PrivacyFolder(directory.path).where}"
+    if (directory.path / "alone").is_dir():
+        yield f"the results and models of trials, in {directory.path / 'alone'}"
     if (directory.path / probe_result.FOLDER).is_dir():
         yield f"the probe's latest tables, in {directory.path / probe_result.FOLDER}"
     if directory.all():

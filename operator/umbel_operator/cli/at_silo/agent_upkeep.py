@@ -16,7 +16,7 @@ from umbel_operator import kube
 from umbel_operator.agent.approvals.store import FolderStore
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.container.engine import EngineError
-from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
+from umbel_operator.agent.backends.local.directory import TRIALS, DirectoryError, StateDirectory
 from umbel_operator.agent.settings.site import BackendName, load
 from umbel_operator.agent.upkeep import uninstall
 from umbel_operator.agent.upkeep.installed_service import remove_service, service_files
@@ -112,7 +112,8 @@ def uninstall_command(
 async def _uninstall_from_machine(state: AgentState, end: float) -> None:
     directory = StateDirectory(state.folder)
     silo = state.site.silo
-    if not ((directory.path / "clients").is_dir() or service_files(silo, directory.path)):
+    is_used = any((directory.path / name).is_dir() for name in ("clients", TRIALS))
+    if not (is_used or service_files(silo, directory.path)):
         raise CliError(f"--state-dir {state.folder}: no agent has run there; name the agent's state directory")
     # Another user's engine or queue would not show the clients, which would then count as ended.
     needs_owner = state.site.container is not None or state.site.slurm is not None

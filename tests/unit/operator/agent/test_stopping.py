@@ -124,6 +124,14 @@ def test_the_service_for_another_hub_stays(tmp_path: Path) -> None:
     assert len(list(tmp_path.rglob("*.service"))) == 1
 
 
+@pytest.mark.usefixtures("state_dir")
+def test_a_silo_that_has_only_tried_jobs_is_told_what_stays(tmp_path: Path) -> None:
+    for name in ("trials", "alone/models"):
+        (tmp_path / "tried" / name).mkdir(parents=True)
+    output = umbel("agent", "uninstall", "--state-dir", tmp_path / "tried")
+    assert f"models of trials, in {tmp_path}/tried/alone" in output
+
+
 class SiloCluster(Cluster):
     may_list = True
 
