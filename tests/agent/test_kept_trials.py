@@ -77,6 +77,18 @@ def test_the_model_and_the_shared_metrics_are_those_of_the_closing_round(silo: S
     assert load_file(next(silo.state.rglob(MODEL)))["body"] == 7
 
 
+@pytest.mark.parametrize(
+    ("after_loop", "fails"), [('script.exchange()\nprint("saved", model["body"])', False), ("1 / 0", True)]
+)
+def test_the_code_after_the_loop_runs_at_the_limit_of_rounds(silo: Silo, after_loop: str, fails: bool) -> None:
+    (silo.folder / "counting.py").write_text(BODY_AND_HEAD["script"] + after_loop)
+    silo.site["process"]["appPath"] = [str(silo.folder)]
+    job = silo.write("script", app={"script": "counting.py"}, rounds={"total": 2})
+    output = silo.ask("try", job, "--train", "--yes", fails=fails)
+    assert fails or "saved [2.]" in output
+    assert bool(list(silo.state.rglob(MODEL))) != fails
+
+
 def test_a_link_in_place_of_the_model_is_not_kept(tmp_path: Path) -> None:
     (tmp_path / RECORD).touch()
     (tmp_path / MODEL).symlink_to(RECORD)

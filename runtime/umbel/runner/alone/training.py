@@ -10,7 +10,8 @@ from pathlib import Path
 from umbel.client.scripts.client import ScriptClient
 from umbel.common.baselines import BaselineMetrics
 from umbel.core.evaluation_sums import describe_evaluation
-from umbel.core.task_batch import FailedCall, JoinedJob
+from umbel.core.task_batch import FailedCall, JoinedJob, TaskBatch
+from umbel.rounds.reasons import ALL_ROUNDS_COMMITTED
 from umbel.runner.planning.first_steps import BriefClients
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
@@ -144,8 +145,20 @@ def train_alone(
                     training.last = evaluation
             if record.round == last_round:
                 break
+        if isinstance(app, ScriptClient) and baseline.end and baseline.end.reason == ALL_ROUNDS_COMMITTED:
+            _finish_script(baseline)
     return training
 
 
+def _finish_script(baseline: LocalBaseline) -> None:
+    """A script that has reached rounds.total still waits in its loop. As in a job, an attempt after the last round
+    lets it run to its end, and the trial fails if that code does."""
+    silos = baseline.trainers()
+    model = baseline.start_of(silos)
+    last = baseline.version
+    attempt = TaskBatch(model, last, last + 1, silos, [1.0], baseline.parameters, baseline.states(silos))
+    list(baseline.clients.train_each([attempt]))
+
+
 def say(text: str) -> None:
-    print(text, flush=True)
+    print(f"{text}\n", end="", flush=True)  # in one piece, since another thread prints a script's output
