@@ -132,7 +132,7 @@ def _tiles(report: Report) -> str:
     busy = sum(sum(r.seconds.values()) for r in records)
     up = sum(r.bytes_up for r in records)
     down = sum(r.bytes_down for r in records)
-    rounds = str(len({r.round for r in committed}))  # a late evaluation has a line of its own
+    rounds = str(len({r.round for r in committed}))  # a restore can commit a round twice
     if not report.reason.startswith(reasons.SCRIPTS_ENDED):  # then the total was only a cap
         rounds += f" of {report.total}"
     shown += [
