@@ -42,8 +42,8 @@ import psutil
 CONTROL = Path(os.environ["UMBEL_TEST_CONTROL"])
 # point -> (module, class, method, before or after the call): the round is the number of the first argument.
 POINTS = {
-    "before-checkpoint": ("server.storage.checkpoint", "CheckpointStore", "save", "before"),
-    "after-checkpoint": ("server.storage.checkpoint", "CheckpointStore", "save", "after"),
+    "before-checkpoint": ("server.storage.checkpoint_store", "CheckpointStore", "save", "before"),
+    "after-checkpoint": ("server.storage.checkpoint_store", "CheckpointStore", "save", "after"),
     "before-evaluated": ("core.recorder", "Recorder", "close_evaluation", "before"),
     "before-recorded": ("server.storage.state_saver", "StateSaver", "publish", "before"),
     "before-published": ("server.telemetry.publication", "Publication", "publish", "before"),
