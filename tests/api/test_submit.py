@@ -27,7 +27,7 @@ import umbel
 from umbel import submitting
 from umbel.runner.directory import RunDirectory
 from umbel_operator.cli import following, outage_retrier
-from umbel_operator.cli.submit import download
+from umbel_operator.cli.submit import hub_run
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.conditions import Condition, merge, timestamp
 from umbel_operator.kube import Kube
@@ -88,9 +88,9 @@ def complete(api: Api, name: str) -> None:
 def copying(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     """Stands in for reading the model's volume, which needs a node."""
     copy = AsyncMock()
-    monkeypatch.setattr(download, "readable", AsyncMock())
+    monkeypatch.setattr(hub_run, "readable", AsyncMock())
     monkeypatch.setattr("umbel_operator.cli.results.job_results.has_results", lambda _: False)
-    monkeypatch.setattr(download, "_download_training", copy)
+    monkeypatch.setattr(hub_run, "_download_training", copy)
     return copy
 
 

@@ -18,7 +18,7 @@ from umbel_operator.agent.join import decisions
 from umbel_operator.agent.join.store import FileStore
 from umbel_operator.agent.privacy.store import DamagedRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile, check_backend, load
-from umbel_operator.cli.at_silo import finding
+from umbel_operator.cli.at_silo import found_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
 
@@ -181,7 +181,7 @@ def site_to_run(site_file: Path | None, state_dir: Path | None) -> tuple[Path, P
     """
     if site_file is not None:
         return site_file, state_dir
-    found = finding.on_this_machine(state_dir)
+    found = found_agent.on_this_machine(state_dir)
     if found is None or found.site_file is None:
         raise CliError("no agent has run here yet; name its site file with --site or UMBEL_SITE")
     return found.site_file, found.state_dir
@@ -189,7 +189,7 @@ def site_to_run(site_file: Path | None, state_dir: Path | None) -> tuple[Path, P
 
 def find_agent(
     backend: BackendName | None, state_dir: Path | None, kubeconfig: Path | None, namespace: str, context: str | None
-) -> finding.FoundAgent:
+) -> found_agent.FoundAgent:
     """Returns the agent that the options leave, and tells the user which it is. Raises CliError."""
     found = _find(backend, state_dir, kubeconfig, namespace, context)
     click.echo(f"silo {found.site.silo}, in {found.state_dir or f'the namespace {found.namespace}'}", err=True)
@@ -198,20 +198,20 @@ def find_agent(
 
 def _find(
     backend: BackendName | None, state_dir: Path | None, kubeconfig: Path | None, namespace: str, context: str | None
-) -> finding.FoundAgent:
+) -> found_agent.FoundAgent:
     """Looks on this machine and then in the cluster, unless an option rules out one of them. Raises CliError."""
     if not (backend == "kubernetes" or kubeconfig or namespace or context):
-        found = finding.on_this_machine(state_dir)
+        found = found_agent.on_this_machine(state_dir)
         if found is not None:
             return found
         if backend or state_dir:
             place = state_dir or "a default state directory"
             raise CliError(f"no agent has run in {place} and noted its site file there; give --site and --state-dir")
 
-    async def in_cluster() -> finding.FoundAgent:
+    async def in_cluster() -> found_agent.FoundAgent:
         api = _connect(kubeconfig, context)
         try:
-            return await finding.in_cluster(api, namespace)
+            return await found_agent.in_cluster(api, namespace)
         finally:
             await api.close()
 

@@ -25,7 +25,7 @@ from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.cli.submit.blocking import BlockingHub
-from umbel_operator.cli.submit.download import download_results
+from umbel_operator.cli.submit.hub_run import download_results
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object

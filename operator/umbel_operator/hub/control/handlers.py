@@ -1,7 +1,7 @@
 """The handlers that kopf calls for FederatedJobs. While a job exists, one daemon runs its loop.
 
 The handlers keep no state in the objects: a job carries a finalizer of the operator and nothing else. A job in the
-operator's own namespace does not even have that; see `own_namespace`.
+operator's own namespace does not even have that; see `jobs_without_finalizer`.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from umbel_operator import logs, names
 from umbel_operator.hub.admin import Unreachable
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.job_loops import JobLoops
+from umbel_operator.hub.control.jobs_without_finalizer import JobsWithoutFinalizer
 from umbel_operator.hub.control.kopf_runner import kopf_session
 from umbel_operator.hub.control.loop import JobLoop
-from umbel_operator.hub.control.own_namespace import JobsWithoutFinalizer
 from umbel_operator.hub.planning.job_stage import LINGER_SECONDS
 from umbel_operator.kube import ApiError
 from umbel_operator.kube.kubeconfig import AccessError
