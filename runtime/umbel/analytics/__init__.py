@@ -1,6 +1,6 @@
 """Statistics and models of tables, from sums. `app` and `program` run the steps of ``spec.analysis``.
 
-Both are imported on first use, since they need the extra `tables`, and `report` does not.
+Both are imported on first use, since they need the extra `tables`, and `report` does not. Begin at `driver`.
 """
 
 from __future__ import annotations
