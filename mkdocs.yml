@@ -132,6 +132,8 @@ nav:
           - reference/job.md
           - reference/site.md
           - reference/simulation.md
+          - reference/preparation.md
+          - reference/results.md
           - Hub chart: hub-chart.md
           - Silo chart: silo-chart.md
       - Commands and code:
