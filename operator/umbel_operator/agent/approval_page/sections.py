@@ -264,8 +264,9 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
     if job.request.keep_files:
         yield Statement(
             "Saved files",
-            f"The files that the code saves are kept in this silo {until}. They can describe single persons, as "
-            "predictions do. Umbel never sends them to the hub. The silo's administrator can copy them.",
+            "The files that the code saves are kept in this silo as long as that state. They can describe single "
+            "persons, as predictions do. Umbel never sends them to the hub. The silo's administrator can copy "
+            "them.",
         )
     results = "sums of all silos until the job ends, and its results" if _asks(job) else "models and metrics"
     if job.terms is not None and job.terms.by_silo:
