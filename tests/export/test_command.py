@@ -106,6 +106,15 @@ def test_the_card_has_the_privacy_spent(run: umbel.Run) -> None:
     assert "ε = 2.5 at δ = 1e-05, with the unit `Example`. This is no guarantee" in card
 
 
+def test_a_trials_model_is_not_called_federated(run: umbel.Run) -> None:
+    edit("run/model.record.json", '"madeBy": "Simulation"', '"madeBy": "Trial"')
+    with pytest.warns(UserWarning, match="trained this model alone"):
+        card = (run.export("served") / "README.md").read_text("utf-8")
+    assert "one silo has trained alone on its own data" in card
+    assert "that silo's own" in card
+    assert "pooled" not in card
+
+
 def test_a_simulation_without_a_record_still_has_its_seed(run: umbel.Run) -> None:
     Path("run/model.record.json").unlink()
     with pytest.warns(UserWarning, match="no model.record.json beside the model"):

@@ -94,6 +94,8 @@ def check_export(factory: Factory, *, merge: bool = False, tokens: int = 7, **va
     exec("\n".join(saved.loading), variables)
     torch.testing.assert_close(variables["model"](INPUTS)[0], trained(INPUTS)[0])
     assert {file.suffix for file in folder.iterdir()} <= {".json", ".safetensors", ".md", ".txt"}
+    if "base model" in saved.content:
+        assert "For `pipeline` or a model server" in saved.advice
     return saved.warnings
 
 

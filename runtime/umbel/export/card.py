@@ -13,7 +13,7 @@ from typing import Any
 
 from umbel.export.messages import ExportError, SavedModel
 from umbel.export.source import Source
-from umbel.provenance.origin import SIMULATION
+from umbel.provenance.origin import SIMULATION, TRIAL
 from umbel.provenance.record_file import Record, locate_record
 from umbel.sdk.data_names import DataNames, divisors_of
 
@@ -76,20 +76,28 @@ def _is_numbers(value: Any, length: int) -> bool:
     return isinstance(value, list) and len(value) == length and all(isinstance(item, int | float) for item in value)
 
 
-def _describe_training(record: Record) -> Iterator[str]:
-    spec = record["manifest"]["spec"]
+def _describe_origin(record: Record) -> str:
+    if record["madeBy"] == TRIAL:
+        return "a trial, in which one silo has trained alone on its own data. It is not a federated model"
     kind = "simulated" if record["madeBy"] == SIMULATION else "federated"
     baseline = record.get("simulation", {}).get("baseline")
-    method = f"as the {baseline} baseline" if baseline else f"with {spec['strategy']['name']}"
-    yield f"This is the model after round {record['round']} of a {kind} training {method}."
+    method = f"as the {baseline} baseline" if baseline else f"with {record['manifest']['spec']['strategy']['name']}"
+    return f"a {kind} training {method}"
+
+
+def _describe_training(record: Record) -> Iterator[str]:
+    yield f"This is the model after round {record['round']} of {_describe_origin(record)}."
     if record["outcome"] != "Complete":
         yield "The job was not complete."
-    is_personal = bool(spec["model"]["localParameters"] or record["personalModels"])
+    is_personal = bool(record["manifest"]["spec"]["model"]["localParameters"] or record["personalModels"])
     yield ""
     metrics = record["metrics"]["evaluate"]
     if metrics:
-        measured = "each participant's personal model, and not this one alone," if is_personal else "it"
-        yield f"These metrics measure {measured} on held-out data, pooled over the participants."
+        if record["madeBy"] == TRIAL:
+            yield "These metrics are that silo's own, on its held-out data."
+        else:
+            measured = "each participant's personal model, and not this one alone," if is_personal else "it"
+            yield f"These metrics measure {measured} on held-out data, pooled over the participants."
         yield from ("", "| metric | value |", "|---|---|")
         yield from (f"| {name} | {value:.6g} |" for name, value in metrics.items() if value is not None)
     else:

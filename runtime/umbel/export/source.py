@@ -14,7 +14,7 @@ from umbel.job import FederatedJob, load
 from umbel.manifest.merging import DATA_KEY, ROLE_KEY
 from umbel.manifest.preparation import with_result
 from umbel.manifest.read import mapping
-from umbel.provenance.origin import HUB
+from umbel.provenance.origin import HUB, TRIAL
 from umbel.provenance.record_file import Record, locate_record, read_record
 from umbel.provenance.redaction import redact_manifest, redact_values
 from umbel.runner.directory import FACTS, RunDirectory
@@ -63,6 +63,8 @@ class Source:
         warnings = [] if self.record else [NO_RECORD.format(locate_record(self.model).name)]
         if record.get("outcome") in ("Failed", "Stopped"):
             warnings.append(f"the job is {record['outcome']}, and this is its model after round {record['round']}")
+        if record.get("madeBy") == TRIAL:
+            warnings.append("one silo has trained this model alone, in a trial; the card has that silo's own metrics")
         changed = self.list_changed_code()
         if changed:
             warnings.append(
