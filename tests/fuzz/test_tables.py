@@ -14,7 +14,7 @@ from pathlib import Path
 import pandas as pd
 import pyreadstat
 import pytest
-from fuzz.harness import EDITS, Edit, damage, harness
+from fuzz.harness import EDITS, Edit, capped, damage, harness
 from hypothesis import given
 from hypothesis import strategies as st
 from unit.tables import test_sheets as sheets
@@ -98,3 +98,10 @@ def test_a_zip_file_with_a_damaged_directory_is_refused(tmp_path: Path, suffix: 
         content[entry.start() + offset] = value
     with pytest.raises(TableError):
         read(tmp_path, suffix, bytes(content))
+
+
+@pytest.mark.parametrize("suffix", ["xlsb", "ods"])
+def test_a_cell_beyond_the_last_column_of_any_sheet_is_refused(tmp_path: Path, suffix: str) -> None:
+    WORKBOOKS[suffix](tmp_path / "wide", {**sheets.RECORDS, (0, 2**31): "far"})
+    with capped(), pytest.raises(TableError, match="which no sheet has"):
+        read(tmp_path, suffix, (tmp_path / "wide").read_bytes())

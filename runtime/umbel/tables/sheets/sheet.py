@@ -14,6 +14,7 @@ AGGREGATE = re.compile(
     r"\((?:\d+[,;])*(?:\[\.)?([A-Z]+)(\d+):\.?\1(\d+)\]?(?:[,;][^()]*)?\)(?:[,;][^()]*\))*"
 )
 TABLE_TOTAL = re.compile(r"SUBTOTAL\(\d+,\w*\[[^\[\]]+\]\)")  # in the total row of an Excel table
+MAX_WIDTH = 2**16  # four times Excel's. A damaged file can name any column, and a header is read cell by cell.
 
 
 class SparseRow(Sequence[Any]):
@@ -60,6 +61,7 @@ class Sheet:
     def put(self, number: int, place: int, value: Any) -> None:
         self.rows.setdefault(number, {})[place] = value
         if place >= self.width:
+            _check_column(place)
             self.width = place + 1
 
     def put_error(self, number: int, place: int, text: str) -> None:
@@ -67,6 +69,7 @@ class Sheet:
         self.errors.append((number, place, text))
 
     def see_formula(self, number: int, place: int, formula: str) -> None:
+        _check_column(place)
         self.formulas[number] |= 1 << place
         formula = formula.upper().replace("$", "").replace(" ", "").lstrip("+")
         found = AGGREGATE.fullmatch(formula)
@@ -90,6 +93,11 @@ class Sheet:
         """Returns the filled cells of a row."""
         cells = self.rows.get(number, {})
         return [cell for cell in (cells if isinstance(cells, list) else cells.values()) if cell != ""]
+
+
+def _check_column(place: int) -> None:
+    if place >= MAX_WIDTH:
+        raise ValueError(f"a cell is in column {place + 1}, which no sheet has")
 
 
 class SheetLoader(Protocol):
