@@ -18,7 +18,7 @@ from umbel_cluster import charts
 from umbel_cluster.tools import built
 
 from umbel.wire import pki
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.entrance import certificate
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import SECRET, Kube

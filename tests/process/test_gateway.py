@@ -19,7 +19,7 @@ from umbel import job as jobs
 from umbel.wire import pki
 from umbel_operator.agent.outlet.forwarding import OutletServer
 from umbel_operator.agent.outlet.routes import RouteAddress, Routes
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.manifests.server import tls_routes
 from umbel_operator.hub.planning.second_transport import second_name, second_transport

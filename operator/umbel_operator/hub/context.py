@@ -6,7 +6,7 @@ import asyncio
 import time
 
 from umbel_operator.hub.admin import Admin
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.control.executor import PlanExecutor
 from umbel_operator.hub.control.reader import ApiReader
 from umbel_operator.hub.control.turn_queue import TurnQueue

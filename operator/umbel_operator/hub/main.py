@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from umbel.wire import pki
 from umbel.wire.listening import listen
 from umbel_operator import health, logs, names
-from umbel_operator.hub.ca import signing
+from umbel_operator.hub.ca import hub_ca
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control import handlers, kopf_runner, orphans
 from umbel_operator.hub.control.job_loops import JobLoops
@@ -73,7 +73,7 @@ async def serve(
         context = HubContext(kube, ca, silos, clients, settings, metrics, loops.turns)
         stack.push_async_callback(context.admin.close)
         # Every replica is behind the Services, so one that waits for the Lease has to answer silos too.
-        work = [keep_gauges(loops, context), signing.keep(kube, settings, ca, loops.ca_changed, metrics.ca_lost.set)]
+        work = [keep_gauges(loops, context), hub_ca.keep(kube, settings, ca, loops.ca_changed, metrics.ca_lost.set)]
         if joining is not None and listening is not None:
             service = JoinService(
                 JoinApi(kube, joining.api_url, joining.api_authorities), ca, settings, metrics.registry
@@ -97,12 +97,12 @@ async def serve(
         await _run(operate(), [lease.run(), lease.listen()], stop)
 
 
-async def _load_ca(kube: Kube, settings: HubSettings, lease: OperatorLease, metrics: HubMetrics) -> signing.HubCA:
+async def _load_ca(kube: Kube, settings: HubSettings, lease: OperatorLease, metrics: HubMetrics) -> hub_ca.HubCA:
     """An operator without a CA renews its Lease and looks alive. So its metrics and its Lease have to tell of that."""
     try:
-        ca = await signing.load_or_create(kube, settings)
+        ca = await hub_ca.load_or_create(kube, settings)
     except Exception as error:
-        metrics.ca_lost.set(signing.is_loss(error))
+        metrics.ca_lost.set(hub_ca.is_loss(error))
         lease.idle_since = lease.idle_since or kube.now()
         raise
     metrics.ca_lost.set(False)
@@ -160,7 +160,7 @@ async def _until_it_works(call: Callable[[], Awaitable[T]], settings: HubSetting
     while not stop.is_set():
         try:
             return await call()
-        except signing.MissingCA as error:
+        except hub_ca.MissingCA as error:
             logs.error("waiting for the hub's CA", error=str(error))
         except (ApiError, ValueError) as error:
             missing = (

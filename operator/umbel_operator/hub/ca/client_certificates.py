@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from umbel.wire import pki
 from umbel_operator import logs
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.observed import Object
 
 

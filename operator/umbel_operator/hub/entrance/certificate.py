@@ -10,7 +10,7 @@ from cryptography import x509
 
 from umbel.wire import pki
 from umbel_operator import logs, names
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import SECRET as SECRET_KIND
 from umbel_operator.kube import SERVICE, ApiError, Kube, Object

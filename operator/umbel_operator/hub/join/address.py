@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from umbel_operator import logs, names
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.kube import CONFIG_MAP, ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError

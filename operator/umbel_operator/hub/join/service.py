@@ -20,7 +20,7 @@ from umbel.common.files import write_private
 from umbel.wire import pki
 from umbel.wire.listening import stop_accepting
 from umbel_operator import joining, logs
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.join.decisions import JoinGranted, JoinRefused

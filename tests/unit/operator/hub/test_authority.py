@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from umbel.wire import pki
-from umbel_operator.hub.ca.signing import CA_SECRET, HubCA, load_or_create
+from umbel_operator.hub.ca.hub_ca import CA_SECRET, HubCA, load_or_create
 from umbel_operator.hub.observed import TlsFiles
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import ApiError

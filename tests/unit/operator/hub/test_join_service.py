@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from umbel.wire import pki
 from umbel_operator import joining
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.decisions import JoinRefused
 from umbel_operator.hub.join.rate_limits import RateLimits

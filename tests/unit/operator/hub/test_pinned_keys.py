@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from umbel.wire import pki
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.planning.plan import InstructServer
 from umbel_operator.hub.planning.reconcile import reconcile
 

@@ -11,7 +11,7 @@ import kopf
 
 from umbel.wire import pki
 from umbel_operator import names
-from umbel_operator.hub.ca.signing import HubCA
+from umbel_operator.hub.ca.hub_ca import HubCA
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control import handlers, orphans
 from umbel_operator.hub.control.executor import PlanExecutor
