@@ -25,6 +25,7 @@ from umbel_cluster.rest import UMBEL
 
 import umbel
 from umbel import submitting
+from umbel.errors import CliError
 from umbel.runner.directory import RunDirectory
 from umbel_operator.cli import following, outage_retrier
 from umbel_operator.cli.submit import hub_run
@@ -286,6 +287,14 @@ def test_only_the_same_job_reuses_a_directory(api: Api, tmp_path: Path, copying:
     job.delete()
     with pytest.raises(umbel.UmbelError, match="nor one with this job's results"):
         umbel.submit(job_named("twice")).wait(out=tmp_path)
+
+
+def test_a_failed_download_says_that_the_job_is_complete(api: Api, tmp_path: Path, copying: AsyncMock) -> None:
+    job = umbel.submit(job_named("unfetched"))
+    complete(api, "unfetched")
+    copying.side_effect = CliError("the pod that reads the volume does not start")
+    with pytest.raises(umbel.UmbelError, match=r"(?s)is Complete, but .* does not start.*umbel\.attach\('unfetched'"):
+        job.wait(out=tmp_path)
 
 
 def test_an_ended_job_is_neither_suspended_nor_resumed(api: Api) -> None:

@@ -118,8 +118,12 @@ class JobOnHub(SubmittedJob):
                     "\n".join([f"{self.name}: {job_screen.headline(job)}", *job_screen.warnings(job), advice])
                 )
             directory = self._open_earlier_results(out) or self._make_directory(job, out)
-            # A download is not cut off, or a loop of short waits would never get a large model.
-            return await retrier.call(lambda: download_results(kube, job, directory), uses_pods=True)
+            try:
+                # A download is not cut off, or a loop of short waits would never get a large model.
+                return await retrier.call(lambda: download_results(kube, job, directory), uses_pods=True)
+            except CliError as error:  # a pipeline must not take this for a reason to train again
+                fault = f"is Complete, but its results were not fetched: {error}"
+                raise CliError(f"{self.name}: {fault}\nTo fetch them without training again: {wait_again}") from None
 
         try:
             return self._hub.call(follow)
