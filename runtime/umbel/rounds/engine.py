@@ -93,7 +93,7 @@ class Engine:
         unsaved = state.saved.active_seconds - self._saved_seconds
         if not state.unsaved and unsaved < UNSAVED_SECONDS - transitions.CLOCK_ROUNDING:
             return
-        state.note_gone_members()
+        state.note_round_waits()
         if not any(isinstance(action, do.Release | do.Finish) for action in state.actions):
             state.actions.append(do.SaveState())
         state.unsaved = False
@@ -118,9 +118,9 @@ class Engine:
         """The quorum below which no `SettingsEdited` can go."""
         return self._state.settings.least_quorum
 
-    def would_change(self, term: str, value: float) -> bool:
+    def would_change(self, name: str, value: float) -> bool:
         """Whether this value in a `SettingsEdited` differs from the one in use."""
-        return self._state.settings.would_change(term, value)
+        return self._state.settings.would_change(name, value)
 
     @property
     def trainers(self) -> int:

@@ -135,7 +135,7 @@ class State:
                 has_every_member=answered >= members,
             )
 
-    def note_gone_members(self) -> None:
+    def note_round_waits(self) -> None:
         """Lets the next server know how many members are absent, and how much longer it has to wait for them."""
         absences = self.saved.absences
         if self.membership.waits_a_round and self.membership.members is not None and absences.opened_at is not None:

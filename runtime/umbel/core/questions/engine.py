@@ -85,12 +85,12 @@ class QuestionEngine:
     def is_member(self, silo: str) -> bool:
         return silo in (self._members or ())
 
-    def would_change(self, term: str, value: float) -> bool:
+    def would_change(self, name: str, value: float) -> bool:
         """Whether this value in a `SettingsEdited` differs from the one in use."""
-        if term == "gatherSeconds":
+        if name == "gatherSeconds":
             return self._gather != (GATHER_SECONDS if value == ev.UNSET else value)
         in_use = {"activeDeadlineSeconds": self._active_deadline, "timeoutSeconds": self.timeout}
-        return term in in_use and value != in_use[term]
+        return name in in_use and value != in_use[name]
 
     def handle(self, event: ev.Event, now: float) -> None:
         """Takes an event of the operator."""
