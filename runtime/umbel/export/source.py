@@ -102,7 +102,7 @@ def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
     if run is None:
         raise ExportError(
             f"{path}: is a job, and not the directory of a run; name a run, or give --model the model's file, "
-            f"which `umbel model get{' --best' if best else ''}` fetches from a hub"
+            f"which `umbel model get` fetches from a hub{' with --best' if best else ''}"
         )
     if not run.model.exists():
         raise ExportError(f"{path}: has no model; export a run that has ended after at least one round")
