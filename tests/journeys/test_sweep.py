@@ -5,11 +5,9 @@ There is no node, so the commands that read a model volume run in its folder ins
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +22,7 @@ from umbel_operator.cli.results import volume_reader
 from . import datasets
 from .approving import ApprovingHub, approving_hub
 from .place import CODE
-from .server_pods import DEFAULT
+from .server_pods import DEFAULT, read_volume_folder
 from .table import IMAGE, SILOS
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
@@ -35,20 +33,7 @@ RATES = (0.1, 0.3)
 
 @pytest.fixture
 def hub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApprovingHub]:
-    @contextlib.asynccontextmanager
-    async def read_folder(_: Any, claim: Any, command: list[str]) -> AsyncIterator[AsyncIterator[bytes]]:
-        words = [word.replace(volume_reader.ROOT + "/", f"{tmp_path}/servers/{claim.name}/") for word in command]
-        program = sys.executable if words[0] == "python3" else words[0]
-        process = await asyncio.create_subprocess_exec(program, *words[1:], stdout=asyncio.subprocess.PIPE)
-        printed, _ = await process.communicate()
-        assert process.returncode == 0
-
-        async def output() -> AsyncIterator[bytes]:
-            yield printed
-
-        yield output()
-
-    monkeypatch.setattr(volume_reader, "output", read_folder)
+    monkeypatch.setattr(volume_reader, "output", partial(read_volume_folder, tmp_path / "servers"))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "author"))
     monkeypatch.chdir(tmp_path)
     with approving_hub(tmp_path, SILOS, "line_client:app") as running:

@@ -3943,7 +3943,8 @@ spec:
                     format: int64
                     minimum: 0
                   progress:
-                    description: Committed rounds of the total, as 12/30.
+                    description: Committed rounds of the total, as 12/30. For an unfinished script, 12
+                      of at most 30.
                     type: string
                     maxLength: 64
                   deadline:
@@ -3952,7 +3953,8 @@ spec:
                     type: string
                     format: date-time
                   expectedEnd:
-                    description: When the job will probably end, by the pace of its rounds so far.
+                    description: When the job will probably end, by the pace of its rounds so far. A script
+                      has none.
                     type: string
                     format: date-time
               warnings:
