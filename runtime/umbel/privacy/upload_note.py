@@ -32,6 +32,10 @@ class UploadNote:
         except (OSError, ValueError):  # it could be any round
             return math.inf
 
+    def see_round(self, round_: int) -> None:
+        """No earlier upload is of a later round than a new task. So an unreadable note does not count for ever."""
+        self._inherited_round = min(self._inherited_round, round_)
+
     def may_count(self, oldest_round: int) -> bool:
         """Whether an earlier process's update may enter a sum that takes updates from ``oldest_round`` on.
 

@@ -153,3 +153,17 @@ def test_only_a_note_of_another_job_is_ignored(tmp_path, content, declines):
     (tmp_path / "unanswered-upload").write_bytes(content)
     note = UploadNote(tmp_path, "uid")
     assert (note.may_count(5), note.may_count(0)) == (declines, False)
+
+
+async def test_a_device_with_an_unreadable_note_trains_again_once_its_update_cannot_count(server, tmp_path):
+    privacy = {"differentialPrivacy": {"unit": "Member", **BUDGET}, "minCohort": 3, "allowSmallCohort": True}
+    pool = job(0, pool={"name": "phones"}, rounds={"mode": "Buffered", "updates": 3}, privacy=privacy)
+    (tmp_path / "unanswered-upload").write_bytes(b"\xff")
+    async with run_client(server, tmp_path, pool) as session:
+        for round_ in (2, 3):
+            session.say(server.task(round_, oldest_round=round_ - 1))
+            assert (await session.heard()).decline.reason == pb.DECLINE_NOT_ELIGIBLE
+            assert (await session.heard()).declare.num_examples
+        session.say(server.task(4, oldest_round=3))
+        header, _ = await server.updates.get()
+    assert header.round == 4

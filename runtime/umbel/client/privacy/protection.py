@@ -206,10 +206,12 @@ class Protection:
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)
             return False
-        if task.phase == pb.TRAIN and self._upload_note is not None and self._upload_note.may_count(task.oldest_round):
-            log.info("round %d: declined, as an update from before this device's restart may be in it", task.round)
-            running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
-            return False
+        if task.phase == pb.TRAIN and self._upload_note is not None:
+            self._upload_note.see_round(task.round)
+            if self._upload_note.may_count(task.oldest_round):
+                log.info("round %d: declined, as an update from before this device's restart may be in it", task.round)
+                running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
+                return False
         await self.aggregation.prepare(running)
         # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
         if running.reply is None and self._budget is not None and running.work.call is None:
