@@ -106,6 +106,11 @@ def test_the_card_has_the_privacy_spent(run: umbel.Run) -> None:
     assert "ε = 2.5 at δ = 1e-05, with the unit `Example`. This is no guarantee" in card
 
 
+def test_the_card_has_the_noise_of_a_metric(run: umbel.Run) -> None:
+    edit("run/model.record.json", '"privacy": null', '"metricNoise": {"loss": 0.381}, "privacy": null')
+    assert " ± 0.38 |" in (run.export("served") / "README.md").read_text("utf-8")
+
+
 def test_a_trials_model_is_not_called_federated(run: umbel.Run) -> None:
     edit("run/model.record.json", '"madeBy": "Simulation"', '"madeBy": "Trial"')
     with pytest.warns(UserWarning, match="trained this model alone"):

@@ -98,13 +98,22 @@ def _describe_training(record: Record) -> Iterator[str]:
         else:
             measured = "each participant's personal model, and not this one alone," if is_personal else "it"
             yield f"These metrics measure {measured} on held-out data, pooled over the participants."
-        yield from ("", "| metric | value |", "|---|---|")
-        yield from (f"| {name} | {value:.6g} |" for name, value in metrics.items() if value is not None)
+        yield from _tabulate_metrics(metrics, record.get("metricNoise", {}))
     else:
         yield "The job has published no evaluation of this model."
     yield from ("", "## Privacy", "", _describe_privacy(record["privacy"]))
     if record["privacy"] and is_personal:
         yield "That covers the shared model, and not a participant's personal or private weights."
+
+
+def _tabulate_metrics(metrics: dict[str, float | None], deviations: dict[str, float]) -> Iterator[str]:
+    if deviations:
+        yield "They have noise for differential privacy, whose standard deviation follows the ±."
+    yield from ("", "| metric | value |", "|---|---|")
+    for name, value in metrics.items():
+        if value is not None:
+            noise = f" ± {deviations[name]:.2g}" if name in deviations else ""
+            yield f"| {name} | {value:.6g}{noise} |"
 
 
 def _describe_privacy(privacy: dict[str, Any] | None) -> str:
