@@ -74,13 +74,17 @@ class TextParts:
 
 def _open_parts(folder: Path, wanted: Sequence[str], settings: TableSettings) -> Iterator[tuple[Path, TextFile]]:
     """Yields the relative path and the reader of each part that is not empty."""
+    part_by_unpacked_name: dict[Path, Path] = {}
     for path in list_table_files(folder, settings):
         part = path.relative_to(folder)
         with reading(part):
             if path.suffix.lower() in UNREADABLE_COMPRESSIONS:
                 raise TableError("TableUnreadable", "has a compression that is not supported; unpack it, or use gzip")
-            if path.suffix == ".gz" and path.with_suffix("").exists():
-                raise TableError("TableAmbiguous", "is also there unpacked, so its rows would count twice; remove one")
+            unpacked_name = part.with_suffix("") if part.suffix.lower() in (".gz", ".zip") else part
+            twin = part_by_unpacked_name.setdefault(unpacked_name, part)
+            if twin != part:
+                fault = f"is also there as {twin}, so its rows would count twice"
+                raise TableError("TableAmbiguous", f"{fault}; remove one")
             with bytes_of(path) as file:
                 if not file.read(1):
                     continue

@@ -1,6 +1,7 @@
 """Folders of CSV parts, and of parts without a suffix."""
 
 import gzip
+import zipfile
 
 import numpy as np
 import pandas as pd
@@ -18,7 +19,11 @@ SECOND = "dose,id\r\n7,3\r\n"
 def write(folder, files):
     for name, text in files.items():
         (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
+        if name.endswith(".zip"):
+            with zipfile.ZipFile(folder / name, "w", zipfile.ZIP_DEFLATED) as archive:
+                archive.writestr(name.removesuffix(".zip"), text)
+        else:
+            (folder / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
 
 
 def read(folder, column="dose", **settings):
@@ -31,6 +36,10 @@ def read(folder, column="dose", **settings):
     [
         ({"part-0.csv": FIRST, "part-1.csv.gz": SECOND, "_SUCCESS": "", "README": "doses"}, {}),
         ({"part-0.csv": "", "part-1.csv": "id,dose\n", "part-2.csv": FIRST, "part-3.csv": SECOND}, {}),
+        ({"part-0.csv": FIRST, "part-1.csv.zip": SECOND}, {}),
+        ({"part-0.csv.zip": FIRST, "part-1.csv.zip": SECOND}, {}),
+        ({"part-0.csv": FIRST, "part-0.csv.zip": FIRST, "part-1.csv.zip": SECOND}, {}),
+        ({"a.csv.zip": FIRST, "b.csv.zip": SECOND}, {"format": "csv"}),
         ({"part-00000": FIRST, "part-00001": SECOND}, {}),
         ({"export.csv/a.csv": FIRST, "export.csv/b.csv": SECOND}, {}),
         ({"a.csv": FIRST, "b.CSV": SECOND}, {"format": "csv"}),
@@ -61,6 +70,8 @@ def test_a_partition_is_a_column_whether_or_not_its_files_have_it(tmp_path):
         ({"part-1.csv": "drug,dose\n3,7\n"}, {}, "part-0.csv and part-1.csv have different columns"),
         ({"part-1.csv": "id;dose\n3;7\n"}, {}, "have different delimiters"),
         ({"part-0.csv.gz": FIRST}, {}, "would count twice"),
+        ({"part-0.csv.GZ": FIRST}, {}, "would count twice"),
+        ({"part-1.csv.gz": SECOND, "part-1.csv.zip": SECOND}, {}, "would count twice"),
         ({"part-1.csv": SECOND}, {"lastRow": 2}, "`lastRow` cannot count"),
         ({"part-1.csv.bz2": SECOND}, {}, "part-1.csv.bz2: has a compression that is not supported"),
         ({"b.csv": SECOND, "c.csv.zst": SECOND}, {"format": "csv"}, "c.csv.zst: has a compression"),
