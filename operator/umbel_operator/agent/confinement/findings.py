@@ -56,7 +56,8 @@ def find_leaked_variables(report: ProbeReport, environment: Mapping[str, str], o
         and (SECRET_NAME.search(name) or ("://" in value and probe.URL_WITH_PASSWORD.search(value)))
         and report.digests.get(name) == probe.digest_value(value)
     }
-    return sorted(copied.union(report.proxy_passwords).difference(re.findall(r"\w+", " ".join(options))))
+    named_in_options = re.findall(r"\w+", " ".join(options))
+    return sorted(copied.union(report.proxy_passwords).difference(named_in_options))
 
 
 def judge(report: ProbeReport, promises: Promises, leaked_variables: Sequence[str] | None = None) -> list[Finding]:

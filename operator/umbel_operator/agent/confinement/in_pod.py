@@ -38,6 +38,7 @@ def with_probe(deployment: Object) -> Object:
         "imagePullPolicy": client["imagePullPolicy"],
         "command": probe_command("pod", Paths([mount["mountPath"] for mount in mounts], []), "/dev/termination-log"),
         # The client's own amounts satisfy every quota and LimitRange that the client does, and add nothing to it.
+        # A name with a slash is a device, such as a GPU.
         "resources": {
             group: {name: amount for name, amount in amounts.items() if "/" not in name}
             for group, amounts in client["resources"].items()
@@ -52,7 +53,8 @@ def with_probe(deployment: Object) -> Object:
 
 
 def probe_status(pod_status: Mapping[str, Any]) -> Object:
-    return next((each for each in pod_status.get("initContainerStatuses") or () if each["name"] == CONTAINER), {})
+    statuses = pod_status.get("initContainerStatuses") or ()
+    return next((status for status in statuses if status["name"] == CONTAINER), {})
 
 
 def probe_waiting(pod_status: Mapping[str, Any]) -> Object:

@@ -55,9 +55,11 @@ def read_mounts() -> list[MountEntry]:
     """Of several mounts at one path, only the last is visible."""
     mounts = {}
     for line in os.fsdecode(Path("/proc/self/mountinfo").read_bytes()).rstrip("\n").split("\n"):
+        # The kernel writes a space or a line break within a field as three octal digits.
         fields = [re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field) for field in line.split(" ")]
         device, origin, path, options = fields[2:6]
-        filesystem, source, shared_options = fields[fields.index("-") + 1 :][:3]
+        after_optional_fields = fields[fields.index("-") + 1 :]
+        filesystem, source, shared_options = after_optional_fields[:3]
         if filesystem.startswith("nfs"):  # which names the folder in its source
             origin = source.rpartition(":")[2]
         is_writable = "ro" not in f"{options},{shared_options}".split(",")
@@ -65,7 +67,7 @@ def read_mounts() -> list[MountEntry]:
     return list(mounts.values())
 
 
-def path_through(outer: MountEntry, inner: MountEntry) -> Path | None:
+def find_second_path(outer: MountEntry, inner: MountEntry) -> Path | None:
     """Returns where the files of ``inner`` appear a second time, as a part of ``outer``."""
     if outer != inner and outer.device == inner.device:
         with contextlib.suppress(OSError, ValueError):
@@ -76,13 +78,14 @@ def path_through(outer: MountEntry, inner: MountEntry) -> Path | None:
 
 def find_ways_to_data(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
     """Yields each path that shows the data or a part of them, and is not mounted read-only."""
-    declared = {Path(path).resolve() for path in paths.writable}
-    undeclared = [mount for mount in mounts if mount.path not in declared]
+    declared_writable = {Path(path).resolve() for path in paths.writable}
+    undeclared = [mount for mount in mounts if mount.path not in declared_writable]
     for data in (mount for mount in undeclared if is_below(mount.path, paths.data)):
         # Another mount may show a folder around the data, or a part of them. A cache that the site file declares as
         # writable may lie around a further volume, but not around the dataset itself.
-        around = [path_through(other, data) for other in (mounts if data.path == Path("/data") else undeclared)]
-        parts = [other.path for other in undeclared if path_through(data, other)]
+        suspects = mounts if data.path == Path("/data") else undeclared
+        around = [find_second_path(other, data) for other in suspects]
+        parts = [other.path for other in undeclared if find_second_path(data, other)]
         for path in filter(None, (data.path, *around, *parts)):
             # What the probe cannot reach, the job cannot either.
             with contextlib.suppress(FileNotFoundError, PermissionError):
@@ -119,9 +122,10 @@ def is_below(path: Path, folders: list[str]) -> bool:
 
 
 def find_agent_folders(mounts: list[MountEntry], paths: Paths) -> Iterator[Path]:
+    """Yields where the container shows the agent's state directory, which has the state at clients/CLIENT/state."""
     for state in (mount for mount in mounts if paths.state and mount.path == Path(paths.state).resolve()):
         for other in mounts:
-            path = path_through(other, state)
+            path = find_second_path(other, state)
             if path and len(path.relative_to(other.path).parts) >= 3:
                 yield path.parents[2]
 
@@ -133,8 +137,9 @@ def read_cgroup_values(mounts: list[MountEntry], controller: str, *files: str) -
         _, controllers, group = line.split(":", 2)
         for mount in mounts:
             if mount.filesystem.startswith("cgroup") and controller in controllers.split(","):
-                own = Path(group).relative_to(mount.origin) if Path(group).is_relative_to(mount.origin) else Path()
-                for folder in (own, *own.parents):
+                is_in_mount = Path(group).is_relative_to(mount.origin)
+                own_cgroup = Path(group).relative_to(mount.origin) if is_in_mount else Path()
+                for folder in (own_cgroup, *own_cgroup.parents):
                     with contextlib.suppress(OSError):
                         words = " ".join((mount.path / folder / file).read_text() for file in files).split()
                         if all(word.isdecimal() for word in words):
@@ -158,8 +163,10 @@ def find_interfaces() -> Iterator[str]:
     """Yields those that are up. Some kernels put idle tunnel devices into every container."""
     with socket.socket() as unconnected:
         for _, name in socket.if_nameindex():
+            # A `struct ifreq` has 40 bytes: 16 for the name, and then the flags.
             answer = fcntl.ioctl(unconnected, SIOCGIFFLAGS, struct.pack("40s", name.encode()))
-            if struct.unpack_from("H", answer, 16)[0] & IFF_UP:
+            (flags,) = struct.unpack_from("H", answer, 16)
+            if flags & IFF_UP:
                 yield name
 
 
@@ -167,7 +174,7 @@ def digest_value(value: str) -> str:
     return hashlib.sha256(os.fsencode(value)).hexdigest()
 
 
-def look(paths: Paths) -> dict[str, Any]:
+def inspect_container(paths: Paths) -> dict[str, Any]:
     """Returns the fields of a `ProbeReport`."""
     mounts = read_mounts()
     status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
@@ -181,6 +188,7 @@ def look(paths: Paths) -> dict[str, Any]:
         "outer_root": outer_root,
         "capabilities": int(status["CapEff"], 16) | int(status["CapPrm"], 16),
         "can_gain_privileges": status.get("NoNewPrivs", "").strip() != "1",
+        # `repr` escapes what cannot be printed, and the slice drops its quotes.
         "mounts": [(repr(str(mount.path))[1:-1], mount.filesystem, mount.is_writable) for mount in mounts],
         "writable_data": find_writable_data(mounts, paths),
         "ways_to_data": sorted(set(map(str, find_ways_to_data(mounts, paths)))),
@@ -205,19 +213,19 @@ def start_on_machine(paths: Paths, runner_socket: str, devices: str) -> None:
     runner = socket.socket(socket.AF_UNIX)
     runner.connect(runner_socket)
     socket.send_fds(runner, [b"L"], [listener.fileno()])
-    report = look(paths)
+    report = inspect_container(paths)
     report["missing_data"] = list(find_missing_data(json.loads(devices)))
     report["digests"] = {name: digest_value(value) for name, value in os.environ.items()}
     report["proxy_passwords"] = [name for name, value in proxies.items() if URL_WITH_PASSWORD.search(value)]
     runner.sendall(json.dumps(report).encode() + b"\n")
     answer = runner.makefile("rb").read()
     if answer:
-        become(*json.loads(answer))
+        exec_job(*json.loads(answer))
 
 
 def start_on_slurm(paths: Paths, report_file: str, promises: str, *command: str) -> None:
     """No agent runs on a compute node, so the probe itself refuses. It leaves its report for the agent."""
-    report = look(paths)
+    report = inspect_container(paths)
     faults = [*map(WRITABLE_DATA.format, report["writable_data"]), *map(AGENT_FOLDER.format, report["agent_folders"])]
     rank = os.environ.get("SLURM_PROCID", "0")
     if faults or rank == "0":
@@ -226,7 +234,7 @@ def start_on_slurm(paths: Paths, report_file: str, promises: str, *command: str)
         unfinished.replace(report_file)
     if faults:
         refuse(faults[0])
-    become(list(command), {})
+    exec_job(list(command), {})
 
 
 def check_in_pod(paths: Paths, message_file: str) -> None:
@@ -237,7 +245,8 @@ def check_in_pod(paths: Paths, message_file: str) -> None:
         Path(message_file).write_text(f"read-only, with every mount below: {', '.join(paths.data)}")
 
 
-def become(command: list[str], variables: dict[str, str]) -> None:
+def exec_job(command: list[str], variables: dict[str, str]) -> None:
+    """Replaces this process by the job's command. The probe's alarm would survive that."""
     signal.alarm(0)
     os.execvpe(command[0], command, {**os.environ, **variables})
 

@@ -51,17 +51,14 @@ class ProbeResult(BaseModel, frozen=True):
 
     def table(self) -> str:
         lines = [self.title]
-        started_with = [
+        site_files = ", ".join(self.promises.site_files) or "only files that Umbel has made for the job"
+        first_rows = [
             ("result", "", self._summary() + ("; the network is not limited" if self.promises.has_network else "")),
             ("engine", "", f"{self.promises.engine}, started as: {' '.join(self.promises.site_command)}"),
             ("image", "", self.promises.image),
-            (
-                "from the machine",
-                "",
-                ", ".join(self.promises.site_files) or "only files that Umbel has made for the job",
-            ),
+            ("from the machine", "", site_files),
         ]
-        for topic, verdict, text in (*started_with, *self.findings):
+        for topic, verdict, text in (*first_rows, *self.findings):
             start = f"  {topic:<19}{verdict:<9}"
             wrapped = textwrap.wrap(text, WIDTH - len(start), break_long_words=False, break_on_hyphens=False)
             lines.append(start + f"\n{' ' * len(start)}".join(wrapped))
@@ -90,10 +87,9 @@ def collect_from_slurm(folder: Path) -> list[str]:
     """Keeps the report that a batch job has left in its folder, if any. Returns what the administrator should hear."""
     file = folder / SLURM_REPORT
     try:
-        # The job's code can put a link or a pipe there.
-        with open(file, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)) as left:
-            text = left.read(MAX_BYTES) or b""
-            time = datetime.datetime.fromtimestamp(os.fstat(left.fileno()).st_mtime, datetime.UTC)
+        with open(file, "rb", opener=_open_without_trust) as stream:
+            text = stream.read(MAX_BYTES) or b""
+            time = datetime.datetime.fromtimestamp(os.fstat(stream.fileno()).st_mtime, datetime.UTC)
         file.unlink()
         promises, report = TypeAdapter(tuple[Promises, ProbeReport]).validate_json(text)
     except OSError:
@@ -104,6 +100,11 @@ def collect_from_slurm(folder: Path) -> list[str]:
     with contextlib.suppress(OSError):  # a full disk must not keep the agent from stopping clients
         result.keep(folder.parents[1])
     return result.messages("REFUSED", "FAULT", "warning")
+
+
+def _open_without_trust(path: str, flags: int) -> int:
+    """Follows no link and waits for no pipe, either of which the job's code can put there."""
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 
 
 def _file_of(state_dir: Path, dataset: str) -> Path:

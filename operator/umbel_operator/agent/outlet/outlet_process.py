@@ -26,7 +26,7 @@ from pathlib import Path
 
 from umbel.wire.address import MAX_PORT, join
 from umbel_operator import logs
-from umbel_operator.agent.backends.local.directory import StateDirectory, bound_log, write
+from umbel_operator.agent.backends.local.directory import StateDirectory, rotate_large_log, write
 from umbel_operator.agent.outlet import machine
 from umbel_operator.agent.outlet.settings import OutletSettings
 from umbel_operator.names import short_hash
@@ -100,7 +100,7 @@ class OutletProcess:
             self._child.poll()  # reaps it if it has ended
         if machine.read(self._folder / machine.WANTED) != self._token:
             write(self._folder / machine.WANTED, self._token)
-        bound_log(self._folder / LOG_FILE)
+        rotate_large_log(self._folder / LOG_FILE)
         for _ in range(HANDOVER_SECONDS):
             if not await self._start_or_adopt():
                 await asyncio.sleep(1)

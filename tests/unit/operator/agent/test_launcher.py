@@ -82,7 +82,7 @@ def test_a_session_that_reuses_a_number_belongs_to_another_program(folder: Path,
     assert stranger is not None
     try:
         stat = f"{leader.pid} (sh) S 1 {leader.pid} {leader.pid} {' '.join(['0'] * 15)} 1 0 0"
-        (folder / launcher.PID).write_text(f"{process_table.boot()}\n{stat}")
+        (folder / launcher.PID).write_text(f"{process_table.read_boot_id()}\n{stat}")
         assert not launcher.observe(folder, TOKEN).alive
         launcher.kill(folder, TOKEN)
         assert process_table.is_alive(stranger)

@@ -191,7 +191,7 @@ class Silo:
             for action in plan.actions:
                 if isinstance(action, StartProcess):
                     self.started[name] = action
-                actions.do(action)
+                actions.carry_out(action)
             obj["status"] = plan.status or obj["status"]
             if request := obj["status"].get("certificateRequest"):
                 signed = self.authority.sign_request(request.encode(), silo_id("umbel.local", "hospital-a"))

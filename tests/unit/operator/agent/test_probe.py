@@ -111,7 +111,7 @@ def test_check_refuses_a_file_that_the_agent_would(tmp_path: Path, capsys: pytes
 
 def report_with(**seen: Any) -> ProbeReport:
     confined = {"uid": 1000, "capabilities": 0, "can_gain_privileges": False, "interfaces": ["lo"], "gpus": []}
-    return ProbeReport(**probe.look(probe.Paths([], [])) | confined | seen)
+    return ProbeReport(**probe.inspect_container(probe.Paths([], [])) | confined | seen)
 
 
 def test_a_privileged_job_is_not_promised_a_read_only_dataset() -> None:

@@ -268,5 +268,5 @@ def test_a_process_from_before_a_reboot_is_not_mistaken(tmp_path: Path) -> None:
     stat = Path("/proc/1/stat").read_text()
     (tmp_path / launcher.PID).write_text(f"another-boot\n{stat}")
     assert not launcher.observe(tmp_path, "token").alive
-    (tmp_path / launcher.PID).write_text(f"{process_table.boot()}\n{stat}")
+    (tmp_path / launcher.PID).write_text(f"{process_table.read_boot_id()}\n{stat}")
     assert launcher.observe(tmp_path, "token").leader

@@ -265,14 +265,14 @@ def test_a_log_that_grows_too_large_begins_anew(tmp_path: Path, monkeypatch: pyt
     log = tmp_path / "client.log"
     with open(log, "ab", buffering=0) as writer:
         writer.write(b"0123456789")
-        directory.bound_log(log)
+        directory.rotate_large_log(log)
         assert log.stat().st_size == 10
         writer.write(b"ab")
-        directory.bound_log(log)
+        directory.rotate_large_log(log)
         writer.write(b"cd")
     assert log.read_bytes() == b"cd"
     assert (tmp_path / "client.log.1").read_bytes() == b"0123456789ab"
-    directory.bound_log(tmp_path / "none.log")
+    directory.rotate_large_log(tmp_path / "none.log")
 
 
 def test_the_default_state_directory(monkeypatch: pytest.MonkeyPatch) -> None:

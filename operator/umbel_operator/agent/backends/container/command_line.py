@@ -16,6 +16,7 @@ Gpus = Mapping[str, Sequence[str]]  # their numbers or UUIDs, by the name of the
 KINDS: dict[str, Kind] = {"podman": "podman", "docker": "docker", "apptainer": "apptainer"}  # by the program's name
 LABEL = "umbel.dev/container"
 APP = "/app"
+UNLIMITED_SHM_BYTES = 1 << 40
 IMAGE_ID = re.compile(r"(sha256:)?[0-9a-f]{64}")
 NVIDIA = "nvidia.com/gpu"
 AMD = "amd.com/gpu"
@@ -67,7 +68,7 @@ def opens_network(options: Sequence[str]) -> bool:
 
 
 def without_network(options: Sequence[str]) -> tuple[str, ...]:
-    """Returns the site's options but for those that choose a network."""
+    """Returns the site's options, except those that choose a network."""
     rest = []
     previous = ""
     for option in options:
@@ -112,11 +113,15 @@ def run_command(
 ) -> list[str]:
     """Returns the line that runs ``command`` in the container, in the foreground. The site's options come last, so that
     they prevail. ``identifier``: the value of the label by which the container is found again."""
-    shared = [*map(_mount_option, spec.mounts), *_limit_options(spec, engine), *_gpu_options(spec, engine, gpus)]
+    common_options = [
+        *map(_mount_option, spec.mounts),
+        *_limit_options(spec, engine),
+        *_gpu_options(spec, engine, gpus),
+    ]
     # Each engine would pass on its own proxy, with the password, unless the command line sets these.
-    shared += [f"--env={name}=" for proxy in PROXIES for name in (proxy, proxy.upper())]
+    common_options += [f"--env={name}=" for proxy in PROXIES for name in (proxy, proxy.upper())]
     if engine.kind == "apptainer":
-        return [spec.program, "exec", *shared, *_apptainer_options(spec), apptainer_image(spec), *command]
+        return [spec.program, "exec", *common_options, *_apptainer_options(spec), apptainer_image(spec), *command]
     labels = [f"--label={name}={value}" for name, value in {**spec.labels, LABEL: identifier}.items()]
     return [
         *(spec.program, "run", "--rm", "--pull=never", "--log-driver=none", *labels),
@@ -126,8 +131,8 @@ def run_command(
         *(() if opens_network(spec.options) else NO_NETWORK),
         *(("--http-proxy=false",) if engine.kind == "podman" else ()),
         # Ranks and data loaders exchange tensors in /dev/shm. What they use counts as the container's memory.
-        f"--shm-size={spec.memory or 1 << 40}",
-        *shared,
+        f"--shm-size={spec.memory or UNLIMITED_SHM_BYTES}",
+        *common_options,
         *spec.options,
         *(f"--entrypoint={command[0]}", "--", spec.image, *command[1:]),
     ]
@@ -176,7 +181,9 @@ def _user_options(engine: Abilities, user: User, site_options: Sequence[str]) ->
 
 def _mount_option(mount: Mount) -> str:
     """All three engines read the value as a line of CSV. Unlike --volume, this creates no source that is missing."""
-    fields = ["type=bind", f"source={mount.source}", f"destination={mount.target}", *(["ro"] * mount.read_only)]
+    fields = ["type=bind", f"source={mount.source}", f"destination={mount.target}"]
+    if mount.read_only:
+        fields.append("ro")
     quoted = ('"' + field.replace('"', '""') + '"' if "," in field or '"' in field else field for field in fields)
     return f"--mount={','.join(quoted)}"
 

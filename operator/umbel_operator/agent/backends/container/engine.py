@@ -69,7 +69,8 @@ def _read_abilities(program: str, info: Mapping[str, Any]) -> Abilities:
         rootless = host["security"]["rootless"]
         can_limit = not rootless or host["cgroupVersion"] == "v2"
         limits = set(LIMITS).intersection(host["cgroupControllers"] or ()) if can_limit else set()
-        return Abilities("podman", rootless, frozenset(limits), not rootless or host["ociRuntime"]["name"] == "crun")
+        keeps_groups = not rootless or host["ociRuntime"]["name"] == "crun"
+        return Abilities("podman", rootless, frozenset(limits), keeps_groups)
     if info.get("ServerErrors"):
         raise _refusal(program, info["ServerErrors"][0])
     if "name=rootless" in (info["SecurityOptions"] or ()):

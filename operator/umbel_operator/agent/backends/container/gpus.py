@@ -33,15 +33,16 @@ def find_gpus(resource: str) -> list[str]:
     numbers = _ask_nvidia_smi() if resource == NVIDIA else []
     numbers = numbers or sorted({name for name in _read_cdi_names(resource) if name.isdecimal()}, key=int)
     if not numbers and resource == AMD:
-        return _first(sum(file.read_text().strip() == AMD_VENDOR for file in DRM.glob("renderD*/device/vendor")))
+        vendors = [file.read_text().strip() for file in DRM.glob("renderD*/device/vendor")]
+        return _first_gpus(vendors.count(AMD_VENDOR))
     return numbers
 
 
-def set_apart(own: Gpus) -> tuple[Gpus, list[str]]:
+def split_own_from_others(own: Gpus) -> tuple[Gpus, list[str]]:
     """For Apptainer, which hands a container all GPUs or none. Returns the ``own`` ones by their UUIDs, and the device
     files of the others. Once those are covered, CUDA counts only the rest, so a number would name the wrong GPU.
 
-    Nothing is set apart unless all of ``own`` are whole GPUs that nvidia-smi describes.
+    Nothing is split off unless all of ``own`` are whole GPUs that nvidia-smi describes.
     """
     device_files = _read_device_files() if NVIDIA in own else {}
     uuid_by_number = {str(number): uuid for number, uuid in enumerate(device_files)}
@@ -87,7 +88,7 @@ def usable_gpus(spec: ContainerSpec) -> Gpus:
     usable = {}
     for resource, count in requested_gpus(spec).items():
         # The engine may know GPUs that are not found here. Then all jobs take turns on the first ones.
-        usable[resource] = list(spec.allowed_gpus) or find_gpus(resource) or _first(count)
+        usable[resource] = list(spec.allowed_gpus) or find_gpus(resource) or _first_gpus(count)
         if count > len(usable[resource]):
             owner = "process.container.gpus lists" if spec.allowed_gpus else "this machine has"
             fault = f"the job requests {count} of {resource}, and {owner} {len(usable[resource])}"
@@ -116,11 +117,11 @@ def _read_claim(folder: Path) -> Gpus:
     try:
         spec = ContainerSpec.read(folder)
         if not spec.dataset:  # Umbel 0.6 has started it, and gave every container the first GPUs
-            return {resource: _first(count) for resource, count in requested_gpus(spec).items()}
+            return {resource: _first_gpus(count) for resource, count in requested_gpus(spec).items()}
         return dict(json.loads((folder / CLAIMED_GPUS).read_text()))
     except (FileNotFoundError, ValueError):
         return {}
 
 
-def _first(count: int) -> list[str]:
+def _first_gpus(count: int) -> list[str]:
     return [str(number) for number in range(count)]

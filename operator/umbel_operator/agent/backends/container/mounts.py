@@ -28,7 +28,7 @@ def inner_mounts(mounts: Sequence[Mount]) -> list[Mount]:
     return [Mount(inner.source, inner.target) for inner in _mounted_below(mounts) if not inner.read_only]
 
 
-def devices_of(mounts: Sequence[Mount], data_paths: Sequence[str]) -> dict[str, int]:
+def read_data_devices(mounts: Sequence[Mount], data_paths: Sequence[str]) -> dict[str, int]:
     """Returns the file system that each of ``data_paths``, and each disk or share below them, has on this machine. An
     engine with a mount table of its own may have an empty folder there."""
     data = [mount for mount in mounts if mount.target in data_paths]
@@ -43,7 +43,7 @@ def devices_of(mounts: Sequence[Mount], data_paths: Sequence[str]) -> dict[str, 
 
 
 def name_sources(mounts: Iterable[Mount], state_dir: Path | None = None) -> tuple[str, ...]:
-    """Names the paths of the machine for the probe's table, but for the agent's own in ``state_dir``."""
+    """Names the paths of the machine for the probe's table, except the agent's own in ``state_dir``."""
     of_site = (mount for mount in mounts if not (state_dir and Path(mount.source).is_relative_to(state_dir)))
     return tuple(sorted({mount.source if mount.read_only else f"{mount.source} (writable)" for mount in of_site}))
 
@@ -59,8 +59,10 @@ def _mounted_below(mounts: Sequence[Mount]) -> Iterator[Mount]:
     targets = [Path(mount.target) for mount in mounts]
     for mount in (mount for mount in mounts if mount.read_only):
         source = Path(os.path.realpath(mount.source))
-        covered = [target for target in targets if Path(mount.target) in target.parents]
-        for entry in (entry for entry in entries if source in entry.path.parents and os.path.exists(entry.path)):
+        covering_targets = [target for target in targets if Path(mount.target) in target.parents]
+        for entry in entries:
+            if source not in entry.path.parents or not os.path.exists(entry.path):
+                continue
             target = mount.target / entry.path.relative_to(source)
-            if not any(target.is_relative_to(other) for other in covered):
+            if not any(target.is_relative_to(other) for other in covering_targets):
                 yield Mount(str(entry.path), str(target), read_only=not entry.is_writable)

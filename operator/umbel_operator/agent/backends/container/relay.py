@@ -59,7 +59,7 @@ class Relay:
                 hello = self._read_hello(client)
                 with self._connect() as server:
                     server.sendall(hello)
-                    _carry(client, server)
+                    _copy_both_ways(client, server)
         except EOFError:
             pass
         except (OSError, ValueError) as error:
@@ -101,9 +101,9 @@ class Relay:
 
 def _connect_through(proxy: str, target: str) -> socket.socket:
     """Opens a tunnel by HTTP's CONNECT. Raises OSError."""
-    waiting = refused_passwords.reason_to_wait(proxy)
-    if waiting:
-        raise OSError(waiting)
+    reason_to_wait = refused_passwords.reason_to_wait(proxy)
+    if reason_to_wait:
+        raise OSError(reason_to_wait)
     url = urlsplit(proxy)
     lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
     if url.username is not None:
@@ -126,40 +126,40 @@ def _connect_through(proxy: str, target: str) -> socket.socket:
     return tunnel
 
 
-def _carry(client: socket.socket, server: socket.socket) -> None:
+def _copy_both_ways(client: socket.socket, server: socket.socket) -> None:
     """Returns when both directions have ended."""
     for connection in (client, server):
         connection.settimeout(None)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     server.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     keepalive.set_timing(server, idle=60, interval=20, probes=3)
-    downstream = threading.Thread(target=_pump, args=(server, client), daemon=True)
+    downstream = threading.Thread(target=_copy_one_way, args=(server, client), daemon=True)
     downstream.start()
-    _pump(client, server)
+    _copy_one_way(client, server)
     downstream.join(LINGER_SECONDS)
-    _break(client, server)
+    _shut_down(client, server)
     downstream.join()
 
 
-def _pump(source: socket.socket, sink: socket.socket) -> None:
+def _copy_one_way(source: socket.socket, sink: socket.socket) -> None:
     if sys.platform != "linux":
         raise OSError("containers need Linux")
     pipe_out, pipe_in = os.pipe()
     try:
         with contextlib.suppress(OSError):  # the user's pipes may have used up their share
             fcntl.fcntl(pipe_in, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
-        while waiting := os.splice(source.fileno(), pipe_in, PIPE_BYTES):
-            while waiting:
-                waiting -= os.splice(pipe_out, sink.fileno(), waiting)
+        while bytes_in_pipe := os.splice(source.fileno(), pipe_in, PIPE_BYTES):
+            while bytes_in_pipe:
+                bytes_in_pipe -= os.splice(pipe_out, sink.fileno(), bytes_in_pipe)
         sink.shutdown(socket.SHUT_WR)
     except OSError:
-        _break(source, sink)
+        _shut_down(source, sink)
     finally:
         os.close(pipe_out)
         os.close(pipe_in)
 
 
-def _break(*connections: socket.socket) -> None:
+def _shut_down(*connections: socket.socket) -> None:
     """Ends the connections, and so wakes the thread of the other direction."""
     for connection in connections:
         with contextlib.suppress(OSError):

@@ -61,7 +61,8 @@ class Stopped(Exception):
 
 def command(folder: Path, *, ends_with_caller: bool = False) -> list[str]:
     """Returns the command that runs the container of this folder."""
-    return [sys.executable, "-P", "-m", __spec__.name, str(folder), *([str(os.getpid())] if ends_with_caller else [])]
+    parent = [str(os.getpid())] if ends_with_caller else []
+    return [sys.executable, "-P", "-m", __spec__.name, str(folder), *parent]
 
 
 class Runner:
@@ -95,12 +96,14 @@ class Runner:
         self._pull_image(abilities)
         abilities = engine.with_tried_limits(spec, abilities)
         own_gpus = self._wait_for_gpus()
-        own_gpus, other_gpus = gpus.set_apart(own_gpus) if abilities.kind == "apptainer" else (own_gpus, [])
+        other_gpus: list[str] = []
+        if abilities.kind == "apptainer":
+            own_gpus, other_gpus = gpus.split_own_from_others(own_gpus)
         environment = {**spec.environment, **secrets, **command_line.gpu_variables(abilities, own_gpus)}
         promises = self._promises(abilities)
-        devices = json.dumps(mounts.devices_of(spec.mounts, spec.data_paths))
+        devices = json.dumps(mounts.read_data_devices(spec.mounts, spec.data_paths))
 
-        with _listening(self._folder) as calls, _hosts_file(self._folder, spec) as hosts:
+        with _listening(self._folder) as server, _hosts_file(self._folder, spec) as hosts:
             all_mounts = (
                 *spec.mounts,
                 *mounts.inner_mounts(spec.mounts),
@@ -110,15 +113,23 @@ class Runner:
             )
             # Docker refuses a limit above the machine's number of processors.
             spec = replace(spec, mounts=all_mounts, cpus=min(spec.cpus, os.cpu_count() or 1))
-            first = probe_command("machine", promises.paths, SOCKET_INSIDE, devices)
-            line = command_line.run_command(spec, abilities, user, engine.identifier_of(self._folder), first, own_gpus)
+            probe_words = probe_command("machine", promises.paths, SOCKET_INSIDE, devices)
+            identifier = engine.identifier_of(self._folder)
+            line = command_line.run_command(spec, abilities, user, identifier, probe_words, own_gpus)
             with self._running(line, is_quiet=not spec.command) as child:
-                self._probe_and_start(child, calls, promises, environment)
-                if not spec.command:
-                    child.has_ended(SLOW_SECONDS)
-                while spec.command and not child.has_ended(1.0 if self._parent else None) and not self._is_orphan():
-                    pass
+                self._probe_and_start(child, server, promises, environment)
+                self._wait_for_end(child)
                 return child.end()
+
+    def _wait_for_end(self, child: EngineProcess) -> None:
+        """Returns early if the parent is gone, or if a container that was only probed is slow to end."""
+        if not self._spec.command:
+            child.has_ended(wait_seconds=SLOW_SECONDS)
+            return
+        wait_seconds = 1.0 if self._parent else None
+        while not child.has_ended(wait_seconds):
+            if self._is_orphan():
+                return
 
     def _prepare_mounts(self, user: User) -> None:
         """Makes the container's own folders, and gives them to its user. Raises CliError for any other that is
@@ -142,8 +153,8 @@ class Runner:
         _tell(f"fetching the image {image}; the first time, a large one takes minutes")
         with self._running(pull, is_quiet=True) as child:
             while not child.has_ended(LOOK_SECONDS):
-                self._heed_stop()
-        self._heed_stop()
+                self._raise_if_stopped()
+        self._raise_if_stopped()
         if child.process.returncode:
             fault = f"the image {image} cannot be pulled"
             if abilities.kind == "apptainer":
@@ -163,7 +174,7 @@ class Runner:
                 _tell("waiting for its turn, since other jobs or trials use the GPUs")
                 write(awaited, ", ".join(sorted(requested)))
             time.sleep(1.0)
-            self._heed_stop()
+            self._raise_if_stopped()
         awaited.unlink(missing_ok=True)
         return claim
 
@@ -185,13 +196,13 @@ class Runner:
         )
 
     def _probe_and_start(
-        self, child: EngineProcess, calls: socket.socket, promises: findings.Promises, environment: Mapping[str, str]
+        self, child: EngineProcess, server: socket.socket, promises: findings.Promises, environment: Mapping[str, str]
     ) -> None:
         """Takes the probe's report, and answers with the job's command unless a promise is broken."""
         if self._state_dir is not None:
             forget_result(self._state_dir, promises.dataset)
-        with self._wait_for_call(child, calls) as call:
-            calls.close()
+        with self._wait_for_call(child, server) as call:
+            server.close()
             try:
                 listener, report = _receive_report(call)
             except (OSError, ValueError) as error:
@@ -205,26 +216,26 @@ class Runner:
                     raise CliError(f"the job's code was not started. {'. '.join(result.messages('REFUSED'))}")
                 for message in result.messages("FAULT", "warning"):
                     _tell(f"warning: {message}")
-                self._heed_stop()
+                self._raise_if_stopped()
                 child.show_errors()
                 call.sendall(json.dumps([self._start_relay(listener), environment]).encode())
         (self._folder / STARTED).touch()
 
-    def _wait_for_call(self, child: EngineProcess, calls: socket.socket) -> socket.socket:
+    def _wait_for_call(self, child: EngineProcess, server: socket.socket) -> socket.socket:
         """The engine may take long to prepare the image. Once the container runs, the probe has to call soon."""
         program = self._spec.program
         deadline = time.monotonic() + PREPARE_SECONDS
-        next_question = time.monotonic() + SLOW_SECONDS
+        next_engine_check = time.monotonic() + SLOW_SECONDS
         has_explained = False
         while not child.has_ended():
-            self._heed_stop()
+            self._raise_if_stopped()
             with contextlib.suppress(TimeoutError):
-                return calls.accept()[0]
+                return server.accept()[0]
             now = time.monotonic()
             if now > deadline:
                 raise self._explain_failure(child, "the probe in the container does not answer")
-            if now > next_question:
-                next_question = now + SLOW_SECONDS
+            if now > next_engine_check:
+                next_engine_check = now + SLOW_SECONDS
                 if engine.runs_container(program, self._folder, child.process.pid):
                     deadline = min(deadline, now + PROBE_SECONDS)
                 elif not has_explained:
@@ -235,13 +246,10 @@ class Runner:
     def _judge(self, report: ProbeReport, promises: findings.Promises, environment: Mapping[str, str]) -> ProbeResult:
         leaked = findings.find_leaked_variables(report, os.environ, self._spec.options)
         # The job gets its own variables only after this, and they belong into the table too.
-        gpu_choice = report.gpu_choice | {
-            name: environment[name] for name in probe.GPU_VARIABLES if name in environment
-        }
+        gpu_variables = {name: environment[name] for name in probe.GPU_VARIABLES if name in environment}
         names = sorted({*report.variables, *environment})
-        rows = findings.judge(
-            report.model_copy(update={"variables": names, "gpu_choice": gpu_choice}), promises, leaked
-        )
+        full_report = report.model_copy(update={"variables": names, "gpu_choice": report.gpu_choice | gpu_variables})
+        rows = findings.judge(full_report, promises, leaked)
         result = ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=rows)
         if self._state_dir is not None and promises.dataset:
             result.keep(self._state_dir)
@@ -256,7 +264,7 @@ class Runner:
 
     @contextlib.contextmanager
     def _running(self, line: Sequence[str], *, is_quiet: bool) -> Iterator[EngineProcess]:
-        self._heed_stop()
+        self._raise_if_stopped()
         child = self._child = EngineProcess(line, command_line.engine_environment(os.environ), is_quiet=is_quiet)
         try:
             yield child
@@ -264,12 +272,12 @@ class Runner:
             child.end()
 
     def _explain_failure(self, child: EngineProcess, fault: str) -> engine.EngineError:
-        self._heed_stop()
+        self._raise_if_stopped()
         child.has_ended(1.0)  # its last words may be on their way
         child.end()
         return engine.EngineError(remedies.explain(fault, child.last_errors, remedies.FOR_A_START))
 
-    def _heed_stop(self) -> None:
+    def _raise_if_stopped(self) -> None:
         if self._is_stopping or self._is_orphan():
             raise Stopped
 
@@ -301,14 +309,14 @@ def _tell(message: str) -> None:
 @contextlib.contextmanager
 def _listening(folder: Path) -> Iterator[socket.socket]:
     (folder / SOCKET).unlink(missing_ok=True)
-    with socket.socket(socket.AF_UNIX) as calls:
+    with socket.socket(socket.AF_UNIX) as server:
         with contextlib.chdir(folder):  # the whole path may be too long for a socket
-            calls.bind(SOCKET)
+            server.bind(SOCKET)
         try:
             (folder / SOCKET).chmod(0o666)  # on the machine, the folder around it keeps others out
-            calls.listen()
-            calls.settimeout(LOOK_SECONDS)
-            yield calls
+            server.listen()
+            server.settimeout(LOOK_SECONDS)
+            yield server
         finally:
             (folder / SOCKET).unlink(missing_ok=True)
 

@@ -115,7 +115,7 @@ def record_start(folder: Path, start: ClientStart | None) -> None:
         directory.write(folder / directory.TOKEN, start.token)
 
 
-def do(action: object) -> bool:
+def carry_out(action: object) -> bool:
     """Carries out the action and returns True if it is one of this module. Raises OSError."""
     match action:
         case MakeKey(folder, owner):

@@ -18,8 +18,8 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
 
 # A client gets only these of the agent's environment variables.
-KEPT = ("PATH", "HOME", "LANG")
-STOPPING = 2 / 3
+INHERITED_VARIABLES = ("PATH", "HOME", "LANG")
+SHARE_FOR_SENDING = 2 / 3  # of the time from TERM to KILL, in which a client may still send its work
 PATH = "/usr/local/bin:/usr/bin:/bin"
 THREADS = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 
@@ -53,7 +53,7 @@ def arguments(
         "--state": str(folder / STATE),
         **({"--privacy": str(folder / TLS / PRIVACY)} if client.terms else {}),
         "--report": str(folder / report),
-        "--stop-seconds": f"{grace * STOPPING:g}",
+        "--stop-seconds": f"{grace * SHARE_FOR_SENDING:g}",
     }
     # Each option and its value are one word, because a value may begin with a dash.
     words = [f"{option}={value}" for option, value in options.items()]
@@ -68,7 +68,7 @@ def secret_files(dataset: SiteDataset) -> list[str]:
     return [f"{variable.name}={variable.file}" for variable in dataset.secret_env]
 
 
-def fence(folder: Path, token: str) -> list[str]:
+def fence_arguments(folder: Path, token: str) -> list[str]:
     """Returns the arguments that make a client exit as soon as a newer start has replaced it."""
     return ["--while", str(folder / TOKEN), token]
 
@@ -82,7 +82,7 @@ def environment(
     client: FederatedClient, site: SiteFile, site_variables: Mapping[str, str], agent_environment: Mapping[str, str]
 ) -> dict[str, str]:
     """Returns a plain process's variables. The dataset's override the site's, and those the agent's."""
-    inherited = {name: agent_environment[name] for name in KEPT if name in agent_environment}
+    inherited = {name: agent_environment[name] for name in INHERITED_VARIABLES if name in agent_environment}
     return {"PATH": PATH, **inherited, **image_environment(client, site, site_variables)}
 
 
@@ -105,5 +105,5 @@ def start_digest(command: str, client: FederatedClient, site: SiteFile) -> str:
 
 def is_outdated(recorded: str, command: str, client: FederatedClient, site: SiteFile) -> bool:
     """Whether a client whose `start_digest` was ``recorded`` has to be restarted."""
-    earlier, _, table = recorded.partition("/")
-    return earlier != command or client_variables.table_changed(client, site, table)
+    earlier_command, _, earlier_table = recorded.partition("/")
+    return earlier_command != command or client_variables.table_changed(client, site, earlier_table)

@@ -99,7 +99,7 @@ class StateDirectory:
         self.path = path.expanduser().absolute()
         self._clients = self.path / "clients"
         self._lock = -1
-        self._seen: dict[Path, ClientFolder] = {}
+        self._last_read: dict[Path, ClientFolder] = {}
 
     def hold(self) -> None:
         """Raises DirectoryError."""
@@ -108,19 +108,19 @@ class StateDirectory:
             self.path.chmod(0o700)
             self._lock = os.open(self.path / "agent.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            words = f"--state-dir {self.path}: cannot be used ({error.strerror}); choose a folder of your own"
-            raise DirectoryError(words) from None
+            fault = f"--state-dir {self.path}: cannot be used ({error.strerror}); choose a folder of your own"
+            raise DirectoryError(fault) from None
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             self.close()
-            words = f"--state-dir {self.path}: another agent is using it; stop it, or choose another folder"
-            raise DirectoryError(words) from None
+            fault = f"--state-dir {self.path}: another agent is using it; stop it, or choose another folder"
+            raise DirectoryError(fault) from None
         except OSError as error:
             self.close()
-            words = f"--state-dir {self.path}: its file system does not support locks ({error.strerror})"
+            fault = f"--state-dir {self.path}: its file system does not support locks ({error.strerror})"
             remedy = "have it mounted with them (Lustre: the option flock), or choose another folder"
-            raise DirectoryError(f"{words}; {remedy}") from None
+            raise DirectoryError(f"{fault}; {remedy}") from None
 
     def close(self) -> None:
         if self._lock >= 0:
@@ -133,9 +133,9 @@ class StateDirectory:
     def all(self) -> list[ClientFolder]:
         """Returns the content of all folders. Folders that are incomplete are left out. One that cannot be read has a
         fault and hides no other. Raises OSError if the folders cannot be listed."""
-        contents = [self._look(path) for path in sorted(self._clients.iterdir())]
+        contents = [self._read_or_recall(path) for path in sorted(self._clients.iterdir())]
         complete = [content for content in contents if content is not None]
-        self._seen = {content.folder: content for content in complete}
+        self._last_read = {content.folder: content for content in complete}
         return complete
 
     def of(self, client: str) -> tuple[ClientFolder, ...]:
@@ -152,14 +152,18 @@ class StateDirectory:
 
     def state_of(self, job: JobReference | None) -> Path | None:
         """Returns the state that a job has left, as it was seen last."""
-        owners = {JobReference(k.owner.job, k.owner.job_namespace, k.owner.job_uid): k for k in self._seen.values()}
-        return owners[job].folder / STATE if job in owners else None
+        folder_by_job = {
+            JobReference(content.owner.job, content.owner.job_namespace, content.owner.job_uid): content.folder
+            for content in self._last_read.values()
+        }
+        return folder_by_job[job] / STATE if job in folder_by_job else None
 
-    def _look(self, folder: Path) -> ClientFolder | None:
+    def _read_or_recall(self, folder: Path) -> ClientFolder | None:
+        """If the folder cannot be read, returns what was read last, with the fault."""
         try:
             return _read_folder(folder)
         except OSError as error:
-            before = self._seen.get(folder)
+            before = self._last_read.get(folder)
             if before is not None:
                 return replace(before, fault=error)
             owner = Owner.of_folder(folder.name)
@@ -248,7 +252,7 @@ def install(folder: Path, certificate: str, authorities: str) -> None:
         write(folder / TLS / name, text)
 
 
-def bound_log(path: Path) -> None:
+def rotate_large_log(path: Path) -> None:
     """Moves the content of a log that is too large aside. Processes that append to the log continue at its new
     beginning. If that fails, the log goes on growing."""
     with contextlib.suppress(OSError):
@@ -265,7 +269,7 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     tls = folder / TLS
     key, certificate, authorities = (_read_text(tls / name) or "" for name in (KEY, CERTIFICATE, AUTHORITIES))
     start = ClientStart.parse(_read_text(folder / ATTEMPT) or "")
-    reports = [_read_report(folder / name) for name in (REPORT, STATE_REPORT)]
+    reports = [_read_untrusted(folder / name) for name in (REPORT, STATE_REPORT)]
     report = next((text for text in reports if text is not None), None)
     begun = _read_number(folder / BEGUN)
     no_gpu = os.path.lexists(folder / STATE / GPU_MISSING)
@@ -273,15 +277,15 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     return replace(
         content,
         privacy=_read_text(tls / PRIVACY) or "",
-        state_id=(_read_report(folder / STATE_ID) or "")[:16],
-        sent_so_far=_read_report(folder / STATE / SO_FAR) or "",
-        gave_up=_read_report(folder / STATE / failure.FILE) or "",
+        state_id=(_read_untrusted(folder / STATE_ID) or "")[:16],
+        sent_so_far=_read_untrusted(folder / STATE / SO_FAR) or "",
+        gave_up=_read_untrusted(folder / STATE / failure.FILE) or "",
         snapshot=observe_snapshot(folder),
     )
 
 
-def _read_report(path: Path) -> str | None:
-    """The client's code may have put anything there. Anything but a readable file counts as an empty report, so that
+def _read_untrusted(path: Path) -> str | None:
+    """The client's code may have put anything there. Anything but a readable file counts as an empty one, so that
     the agent can still stop the client."""
     try:
         return _read_text(path)

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from umbel_operator import logs
 from umbel_operator.agent.backends.base import BackendError
 
-DISK = "StateDirectoryUnusable"
+DIRECTORY_UNUSABLE = "StateDirectoryUnusable"
 
 
 @contextmanager
-def translated() -> Iterator[None]:
+def reporting_disk_errors() -> Iterator[None]:
     """The error itself, which names the file, is written to the agent's log."""
     try:
         yield
     except OSError as error:
         logs.warning("the state directory cannot be used", error=str(error))
-        raise BackendError(DISK, "the silo's state directory cannot be used", temporary=False) from None
+        raise BackendError(DIRECTORY_UNUSABLE, "the silo's state directory cannot be used", temporary=False) from None

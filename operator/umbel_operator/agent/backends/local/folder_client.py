@@ -54,8 +54,8 @@ class FolderClient(ABC):
         self.earlier_state: Path | None = None  # of the job that this one continues, if the silo has it
         self._database = database_of(site, client.dataset) if client is not None else None
         state = self.snapshot_state
-        if state is not None and state.snapshot is not None and self._own is not None:
-            path = self._own.folder / FOLDER / state.snapshot.file
+        if state is not None and state.snapshot is not None and self._own_folder is not None:
+            path = self._own_folder.folder / FOLDER / state.snapshot.file
             self._site = with_snapshot(site, state.dataset, state.snapshot, path=str(path))
 
     @property
@@ -65,12 +65,12 @@ class FolderClient(ABC):
         return self._client_if_present
 
     @property
-    def _own(self) -> ClientFolder | None:
+    def _own_folder(self) -> ClientFolder | None:
         return next((content for content in self._folders if self._is_own(content)), None)
 
     @property
     def key(self) -> identity.PrivateKey | None:
-        own = self._own
+        own = self._own_folder
         try:
             return identity.load_key(own.key.encode()) if own is not None and not own.owner.retained else None
         except ValueError:
@@ -78,50 +78,51 @@ class FolderClient(ABC):
 
     @property
     def first_started(self) -> float | None:
-        return self._own.begun if self._own is not None else None
+        return self._own_folder.begun if self._own_folder is not None else None
 
     @property
     def state_id(self) -> str:
-        return self._own.state_id if self._own is not None else ""
+        return self._own_folder.state_id if self._own_folder is not None else ""
 
     @property
     def runs(self) -> bool:
-        own = self._own
-        told = own is not None and own.start is not None and own.start.stopping is None
-        return told and own is not None and own.report is None
+        own = self._own_folder
+        if own is None or own.start is None:
+            return False
+        return own.start.stopping is None and own.report is None
 
     @property
     def final_round(self) -> int | None:
-        own = self._own
+        own = self._own_folder
         return final_of(own.report) if own is not None and own.report is not None else None
 
     @property
     def rounds_sent(self) -> str | None:
-        own = self._own
+        own = self._own_folder
         return rounds_sent(own.report) if own is not None and own.report is not None else None
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
-        stopped = (content for content in self._folders if content.report is None and not self._alive(content))
+        stopped = (content for content in self._folders if content.report is None and not self._is_alive(content))
         rounds_by_job = {content.owner.job_uid: rounds_so_far(content.sent_so_far) for content in stopped}
         return {uid: rounds for uid, rounds in rounds_by_job.items() if rounds is not None}
 
     @property
     def code_failed(self) -> bool:
-        own = self._own
+        own = self._own_folder
         return own is not None and own.report is not None and code_failed(own.report)
 
     @property
     def has_remains(self) -> bool:
         return any(
-            content.secrets or content.start or content.snapshot or self._alive(content) for content in self._folders
+            content.secrets or content.start or content.snapshot or self._is_alive(content) for content in self._folders
         )
 
     @property
     def snapshot_state(self) -> SnapshotState | None:
         if self._database is None:
             return None
-        stored = self._own.snapshot if self._own is not None else None
+        stored = self._own_folder.snapshot if self._own_folder is not None else None
         dataset = self._client.dataset
         return stored if stored is not None and stored.dataset == dataset else SnapshotState(dataset)
 
@@ -136,11 +137,11 @@ class FolderClient(ABC):
     def diagnose(self, clocks: Clocks) -> Diagnosis: ...
 
     @abstractmethod
-    def _alive(self, content: ClientFolder) -> bool:
+    def _is_alive(self, content: ClientFolder) -> bool:
         """Whether anything of the client runs, or may still start."""
 
     @abstractmethod
-    def _end(self, content: ClientFolder, draft: Draft) -> bool:
+    def _end_client(self, content: ClientFolder, draft: Draft) -> bool:
         """Adds actions that end what runs of the client. Returns whether nothing runs any more."""
 
     def remove_earlier_jobs(self, draft: Draft) -> None:
@@ -151,18 +152,18 @@ class FolderClient(ABC):
                 draft.actions.append(RemoveSnapshot(content.folder))
 
     def take_snapshot(self, now: float, draft: Draft) -> None:
-        own = self._own
+        own = self._own_folder
         state = self.snapshot_state
         if own is None or state is None or self._database is None:
             return
-        if state.is_due(now) and not self._alive(own):
+        if state.is_due(now) and not self._is_alive(own):
             earlier = state.fault if state.fault is not None and state.fault.is_temporary else None
             draft.actions.append(StartSnapshot(own.folder, state.dataset, request_for(self._database), earlier))
             draft.look_again(LOOK_SECONDS)
 
     def remove_snapshots(self, draft: Draft) -> None:
         for content in self._folders:
-            if content.snapshot is not None and not self._alive(content):
+            if content.snapshot is not None and not self._is_alive(content):
                 draft.actions.append(RemoveSnapshot(content.folder))
 
     def make_key(self, draft: Draft) -> None:
@@ -171,11 +172,11 @@ class FolderClient(ABC):
         draft.look_again(0.0)
 
     def make_state(self, draft: Draft) -> None:
-        assert self._own is not None, "it has a key"
-        draft.actions.append(MarkState(self._own.folder))
+        assert self._own_folder is not None, "it has a key"
+        draft.actions.append(MarkState(self._own_folder.folder))
 
     def install(self, draft: Draft, privacy: str) -> None:
-        own = self._own
+        own = self._own_folder
         client = self._client
         if own is not None and privacy and own.privacy != privacy:
             draft.actions.append(InstallPrivacyFile(own.folder, privacy))
@@ -184,7 +185,7 @@ class FolderClient(ABC):
 
     def stop(self, draft: Draft) -> None:
         for content in self._folders:
-            if self._end(content, draft) and content.secrets:
+            if self._end_client(content, draft) and content.secrets:
                 draft.actions.append(RemoveSecrets(content.folder))
         self.remove_snapshots(draft)
 
@@ -194,15 +195,16 @@ class FolderClient(ABC):
 
     def _gave_up(self) -> Diagnosis | None:
         """Returns the reason that the client has left when it ended with exit code 2."""
-        return gave_up(self._own.gave_up if self._own else "", shares_exceptions(self._client, self._site))
+        own = self._own_folder
+        return gave_up(own.gave_up if own else "", shares_exceptions(self._client, self._site))
 
-    def _begin(self, own: ClientFolder, at: float, draft: Draft) -> None:
-        begin = RecordFirstStart(own.folder, at)
-        if own.begun is None and begin not in draft.actions:
-            draft.actions.append(begin)
+    def _record_first_start_at(self, own: ClientFolder, at: float, draft: Draft) -> None:
+        action = RecordFirstStart(own.folder, at)
+        if own.begun is None and action not in draft.actions:
+            draft.actions.append(action)
 
     def _remove_earlier(self, content: ClientFolder, draft: Draft) -> None:
-        if self._end(content, draft):
+        if self._end_client(content, draft):
             if content.secrets:
                 draft.actions.append(RemoveSecrets(content.folder))
             if content.snapshot is not None:
@@ -211,7 +213,7 @@ class FolderClient(ABC):
 
     def _retain_or_remove(self, content: ClientFolder, draft: Draft) -> None:
         """Leaves a folder alone that was retained before, whatever the site file says now."""
-        if self._alive(content) or content.owner.retained:
+        if self._is_alive(content) or content.owner.retained:
             return
         draft.actions.append(
             Retain(content.folder, content.owner) if self._site.retain_state else Remove(content.folder)

@@ -44,7 +44,7 @@ class Owner:
 
     @staticmethod
     def parse(text: str) -> Owner | None:
-        fields = _mapping(text)
+        fields = _parse_object(text)
         client, job, namespace, uid = (fields.get(name) for name in ("client", "job", "job_namespace", "job_uid"))
         if not all(isinstance(name, str) for name in (client, job, namespace, uid)):
             return None
@@ -87,17 +87,17 @@ class ClientStart:
     def parse(text: str) -> ClientStart | None:
         """Ignores fields that a later version has added. A client whose record cannot be read would be started
         twice."""
-        fields = _mapping(text)
+        fields = _parse_object(text)
         known = {field.name for field in dataclasses.fields(ClientStart)}
         try:
-            return ClientStart(
-                **{**{k: v for k, v in fields.items() if k in known}, "server": ServerAddress(**fields["server"])}
-            )
+            values = {name: value for name, value in fields.items() if name in known}
+            values["server"] = ServerAddress(**fields["server"])
+            return ClientStart(**values)
         except (KeyError, TypeError):
             return None
 
 
-def _mapping(text: str) -> dict[str, Any]:
+def _parse_object(text: str) -> dict[str, Any]:
     try:
         fields = json.loads(text)
     except (ValueError, RecursionError):

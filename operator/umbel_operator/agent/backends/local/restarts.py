@@ -23,7 +23,6 @@ class Restart:
 def next_start(start: ClientStart, code: int | None, ended: float) -> Restart:
     """``code``: the exit code; None if it is not known."""
     if code == exit_codes.STOPPED:  # not a failure
-        failures = start.failures
-        return Restart(ended + FIRST_SECONDS, failures)
+        return Restart(ended + FIRST_SECONDS, start.failures)
     failures = 1 if ended - start.started >= STEADY_SECONDS else start.failures + 1
     return Restart(ended + backoff.pause(failures, FIRST_SECONDS, LONGEST_SECONDS, fixed=1.0), failures)

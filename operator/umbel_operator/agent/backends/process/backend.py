@@ -15,8 +15,8 @@ from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.container import engine, runner
 from umbel_operator.agent.backends.container.spec import SPEC
 from umbel_operator.agent.backends.local import actions
-from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, bound_log, write
-from umbel_operator.agent.backends.local.disk_errors import translated
+from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, rotate_large_log, write
+from umbel_operator.agent.backends.local.disk_errors import reporting_disk_errors
 from umbel_operator.agent.backends.local.records import Owner
 from umbel_operator.agent.backends.process import launcher
 from umbel_operator.agent.backends.process.process_client import (
@@ -58,11 +58,11 @@ class ProcessBackend:
         return {content.owner.client for content in folders if not content.owner.retained}
 
     async def count_trials(self) -> int:
-        with translated():
+        with reporting_disk_errors():
             return len(await asyncio.to_thread(self._directory.running_trials))
 
     async def remove_abandoned_snapshots(self) -> None:
-        with translated():
+        with reporting_disk_errors():
             await asyncio.to_thread(abandoned.remove_on_disk, self._directory.path)
 
     async def watch(self, changed: Callable[[str], None]) -> None:
@@ -78,16 +78,20 @@ class ProcessBackend:
     # ---- called in threads
 
     def _observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> ProcessClient:
-        with translated():
+        with reporting_disk_errors():
             folders = self._directory.of(name)
-            states = {k.folder: launcher.observe(k.folder, k.start.token) for k in folders if k.start is not None}
+            states = {
+                content.folder: launcher.observe(content.folder, content.start.token)
+                for content in folders
+                if content.start is not None
+            }
         home = self._directory.folder(Owner.of(client)) if client is not None else None
-        seen = ProcessClient(client, site, folders, states, home, self._agent_environment, time.time(), self.outlet)
-        seen.earlier_state = self._directory.state_of(client.continues if client is not None else None)
-        return seen
+        observed = ProcessClient(client, site, folders, states, home, self._agent_environment, time.time(), self.outlet)
+        observed.earlier_state = self._directory.state_of(client.continues if client is not None else None)
+        return observed
 
     def _all_folders(self) -> list[ClientFolder]:
-        with translated():
+        with reporting_disk_errors():
             return self._directory.all()
 
     def _client_fingerprints(self) -> dict[str, object]:
@@ -95,20 +99,21 @@ class ProcessBackend:
         self._children = [child for child in self._children if child.poll() is None]
         fingerprints: dict[str, object] = {}
         for content in self._all_folders():
-            bound_log(content.folder / LOG)
+            rotate_large_log(content.folder / LOG)
+            # A client can also have the folders of earlier jobs, so each is added to what it has so far.
             fingerprints[content.owner.client] = (fingerprints.get(content.owner.client), _fingerprint(content))
         return fingerprints
 
     def _carry_out(self, action: object) -> None:
-        with translated():
+        with reporting_disk_errors():
             match action:
                 case StartProcess(folder, start, command, environment):
-                    launcher.prepare(folder)
+                    launcher.forget_last_start(folder)
                     actions.record_start(folder, start)
                     self._children.append(launcher.start(folder, start.token, command, environment))
                     logs.info("started a client", name=folder.name)
                 case StartContainer(folder, start, container):
-                    launcher.prepare(folder)
+                    launcher.forget_last_start(folder)
                     actions.record_start(folder, start)
                     write(folder / SPEC, container.text())
                     # The engine needs the agent's environment. The container gets none of it.
@@ -123,7 +128,7 @@ class ProcessBackend:
                     launcher.stop(folder, token)
                     logs.info("a client is told to end", name=folder.name, reason="SIGTERM")
                 case _:
-                    actions.do(action)
+                    actions.carry_out(action)
 
 
 def _remove_container(folder: Path) -> None:
@@ -137,7 +142,7 @@ def _remove_container(folder: Path) -> None:
 def _fingerprint(content: ClientFolder) -> object:
     """Returns the fingerprint of one client. If its folder cannot be read, the client's next reconcile reports that."""
     try:
-        alive = launcher.is_running(content.folder, content.start.token) if content.start is not None else None
+        process = launcher.read_fingerprint(content.folder, content.start.token) if content.start is not None else None
     except OSError:
         return None
-    return content.fault is None, content.report, content.start, content.state_id, alive
+    return content.fault is None, content.report, content.start, content.state_id, process

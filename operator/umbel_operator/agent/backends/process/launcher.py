@@ -59,21 +59,21 @@ class ProcessState:
 
 def observe(folder: Path, token: str) -> ProcessState:
     """Raises OSError."""
-    leader = _leader(folder, token)
+    leader = _find_leader(folder, token)
     leader_lives = leader is not None and process_table.is_alive(leader)
-    has_orphans = leader is not None and not leader_lives and bool(_members(leader, folder, token))
+    has_orphans = leader is not None and not leader_lives and bool(_list_session(leader, folder, token))
     is_alive = leader_lives or has_orphans or (folder / SPEC).exists()
-    return ProcessState(leader_lives, is_alive, _exit(folder), _is_starting(folder), _awaited_gpus(folder))
+    return ProcessState(leader_lives, is_alive, _read_exit(folder), _is_starting(folder), _read_awaited_gpus(folder))
 
 
-def is_running(folder: Path, token: str) -> object:
+def read_fingerprint(folder: Path, token: str) -> object:
     """Returns a value that changes when the client starts or ends. It is cheap enough to be read every second."""
-    leader = _leader(folder, token)
+    leader = _find_leader(folder, token)
     leader_lives = leader is not None and process_table.is_alive(leader)
-    return leader_lives, _exit(folder), _is_starting(folder), _awaited_gpus(folder)
+    return leader_lives, _read_exit(folder), _is_starting(folder), _read_awaited_gpus(folder)
 
 
-def _awaited_gpus(folder: Path) -> str:
+def _read_awaited_gpus(folder: Path) -> str:
     try:
         return (folder / AWAITED_GPUS).read_text()
     except FileNotFoundError:
@@ -84,7 +84,7 @@ def _is_starting(folder: Path) -> bool:
     return (folder / SPEC).exists() and not (folder / STARTED).exists()
 
 
-def prepare(folder: Path) -> None:
+def forget_last_start(folder: Path) -> None:
     """Removes what the previous start has recorded."""
     remove(folder, (PID, EXIT))
 
@@ -111,18 +111,21 @@ def start(folder: Path, token: str, words: Sequence[str], environment: Mapping[s
 def stop(folder: Path, token: str) -> None:
     """Sends TERM to the client alone. It still needs the processes that it has started, such as those that load its
     data, to finish its work."""
-    leader = _leader(folder, token)
-    members = _members(leader, folder, token) if leader is not None else []
+    leader = _find_leader(folder, token)
+    members = _list_session(leader, folder, token) if leader is not None else []
     clients = {process.pid for process in members if _is_client(process.pid, token)}
+    # A forked worker has the client's command line too.
     outermost = [process for process in members if process.pid in clients and process.parent not in clients]
-    for process in outermost or [process for process in members if leader is not None and process.parent == leader.pid]:
+    # A container's runner is no client, but passes the signal on.
+    children_of_shell = [process for process in members if leader is not None and process.parent == leader.pid]
+    for process in outermost or children_of_shell:
         process_table.send_signal(process, signal.SIGTERM)
 
 
 def kill(folder: Path, token: str) -> None:
     """Kills all processes of the session."""
-    leader = _leader(folder, token)
-    for process in _members(leader, folder, token) if leader is not None else ():
+    leader = _find_leader(folder, token)
+    for process in _list_session(leader, folder, token) if leader is not None else ():
         process_table.send_signal(process, signal.SIGKILL)
 
 
@@ -137,7 +140,7 @@ def _is_client(pid: int, token: str) -> bool:
     return words[1:5] == [*client_command.python("")[1:], "client"] and token in words
 
 
-def _members(leader: ProcessEntry, folder: Path, token: str) -> list[ProcessEntry]:
+def _list_session(leader: ProcessEntry, folder: Path, token: str) -> list[ProcessEntry]:
     """Returns the processes of the session. Once its leader is dead, another session may have the same number."""
     session = process_table.session_of(leader)
     if process_table.is_alive(leader):
@@ -145,20 +148,20 @@ def _members(leader: ProcessEntry, folder: Path, token: str) -> list[ProcessEntr
     return [process for process in session if process_table.is_marked(process.pid, f"{ATTEMPT}={token}", folder)]
 
 
-def _leader(folder: Path, token: str) -> ProcessEntry | None:
+def _find_leader(folder: Path, token: str) -> ProcessEntry | None:
     """Returns the session's leader, dead or alive. A shell that has not recorded itself yet is found by its command
     line."""
     try:
-        boot, _, stat = (folder / PID).read_text().partition("\n")
+        boot_id, _, stat = (folder / PID).read_text().partition("\n")
     except FileNotFoundError:
         marked = (
             process for process in process_table.all_processes() if marker(token) in process_table.command(process.pid)
         )
         return next((process for process in marked if process.session == process.pid), None)
-    return process_table.parse(stat) if boot == process_table.boot() else None
+    return process_table.parse(stat) if boot_id == process_table.read_boot_id() else None
 
 
-def _exit(folder: Path) -> Exit | None:
+def _read_exit(folder: Path) -> Exit | None:
     try:
         path = folder / EXIT
         return Exit(int(path.read_text()), path.stat().st_mtime)

@@ -105,13 +105,13 @@ class ProcessClient(FolderClient):
         return False  # a process starts at once or not at all
 
     def run(self, wanted: bool, draft: Draft) -> None:
-        own = self._own
+        own = self._own_folder
         if own is None:
             return
         if own.start is not None:  # an earlier version did not record the first start
-            self._begin(own, own.start.started, draft)
+            self._record_first_start_at(own, own.start.started, draft)
         if not wanted:
-            self._end(own, draft)
+            self._end_client(own, draft)
             return
         server = self._client.server or (own.start.server if own.start else None)
         if server is None or own.report is not None:
@@ -124,7 +124,7 @@ class ProcessClient(FolderClient):
         if start is not None and (
             start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
         ):
-            if not self._end(own, draft):
+            if not self._end_client(own, draft):
                 return
             start = None
         if start is None:
@@ -147,7 +147,7 @@ class ProcessClient(FolderClient):
         self._start(own, following, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
-        own = self._own
+        own = self._own_folder
         if own is None or (own.start is None and own.report is None):
             return not_ready(PENDING, "the client is being started")
         if own.report is not None:
@@ -162,30 +162,31 @@ class ProcessClient(FolderClient):
         if state.leader and state.starting and not start.failures:
             return not_ready(PENDING, "the client's image is being pulled, or its container started")
         if state.leader:
-            alive = self._now - start.started
-            if not start.failures or start.last is None or (alive >= SETTLED_SECONDS and not state.starting):
-                return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
-            return replace(self._ended(start.last), again=max(1.0 if state.starting else 0.5, SETTLED_SECONDS - alive))
-        return self._ended(state.exit.code if state.exit else None)
+            age_seconds = self._now - start.started
+            is_settled = age_seconds >= SETTLED_SECONDS and not state.starting
+            if not start.failures or start.last is None or is_settled:
+                return without_gpu() if own.gpu_missing else ready(RUNNING, "the client runs")
+            # It has failed before, and may fail again at once. So that failure is still what the hub is told.
+            look_again_seconds = max(1.0 if state.starting else 0.5, SETTLED_SECONDS - age_seconds)
+            return replace(self._diagnose_exit(start.last), again=look_again_seconds)
+        return self._diagnose_exit(state.exit.code if state.exit else None)
 
-    # ---- pieces
-
-    def _ended(self, code: int | None) -> Diagnosis:
+    def _diagnose_exit(self, code: int | None) -> Diagnosis:
         if self._process.container is not None and code in CONTAINER_FAULTS:
             return not_ready(*CONTAINER_FAULTS[code])
-        return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _end_diagnosis(code)
+        return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _diagnose_process_exit(code)
 
-    def _alive(self, content: ClientFolder) -> bool:
+    def _is_alive(self, content: ClientFolder) -> bool:
         return self._state(content).alive
 
     def _state(self, content: ClientFolder) -> ProcessState:
         return self._states.get(content.folder, ProcessState())
 
-    def _end(self, content: ClientFolder, draft: Draft) -> bool:
+    def _end_client(self, content: ClientFolder, draft: Draft) -> bool:
         start = content.start
         if start is None:
             return True
-        if not self._alive(content):
+        if not self._is_alive(content):
             draft.actions.append(RecordStart(content.folder, None))
             return True
         grace = self._process.grace_seconds
@@ -205,16 +206,17 @@ class ProcessClient(FolderClient):
 
     def _start(self, own: ClientFolder, start: ClientStart, draft: Draft) -> None:
         if own.start is None:
-            self._begin(own, self._now, draft)
-        undigested = client_variables.table(self._client, self._site) | client_variables.compare_code(self._site)
+            self._record_first_start_at(own, self._now, draft)
+        # These variables are not part of the command's digest.
+        extra_variables = client_variables.table(self._client, self._site) | client_variables.compare_code(self._site)
         if self._process.container is not None:
             container = self._container(own, start.server)
-            container = replace(container, environment={**container.environment, **undigested})
+            container = replace(container, environment={**container.environment, **extra_variables})
             draft.actions.append(StartContainer(own.folder, start, container))
         else:
-            command = (*self._command(own, start.server), *client_command.fence(own.folder, start.token))
+            command = (*self._command(own, start.server), *client_command.fence_arguments(own.folder, start.token))
             environment = client_variables.gpu(self._client, self._site) | self._environment(self._agent_environment)
-            draft.actions.append(StartProcess(own.folder, start, command, environment | undigested))
+            draft.actions.append(StartProcess(own.folder, start, command, environment | extra_variables))
         draft.look_again(0.0)
 
     def _command_digest(self, own: ClientFolder, server: ServerAddress) -> str:
@@ -240,12 +242,12 @@ class ProcessClient(FolderClient):
         )
         return [*client_command.python(process.python or ""), *words]
 
-    def _environment(self, own: Mapping[str, str]) -> dict[str, str]:
+    def _environment(self, agent_environment: Mapping[str, str]) -> dict[str, str]:
         variables = {**self._process.environment, **client_variables.earlier_state(self._client, self.earlier_state)}
-        return client_command.environment(self._client, self._site, variables, own)
+        return client_command.environment(self._client, self._site, variables, agent_environment)
 
 
-def _end_diagnosis(code: int | None) -> Diagnosis:
+def _diagnose_process_exit(code: int | None) -> Diagnosis:
     if code == exit_codes.MISCONFIGURED:
         words = "the server refused the client, or its code failed (exit code 2): its log in the silo says which"
         return not_ready(REFUSED, words)
@@ -258,11 +260,11 @@ def _end_diagnosis(code: int | None) -> Diagnosis:
     if code == 128 + signal.SIGKILL:
         return failed(CRASH_LOOP, "the client is killed by SIGKILL and is started again; memory may be short", MEMORY)
     if code > 128:
-        return not_ready(CRASH_LOOP, f"the client is killed by {_signal(code - 128)} and is started again")
+        return not_ready(CRASH_LOOP, f"the client is killed by {_signal_name(code - 128)} and is started again")
     return not_ready(CRASH_LOOP, f"the client ends with exit code {code} and is started again")
 
 
-def _signal(number: int) -> str:
+def _signal_name(number: int) -> str:
     try:
         return signal.Signals(number).name
     except ValueError:

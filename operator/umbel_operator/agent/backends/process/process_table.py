@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROC = Path("/proc")
-DEAD = ("Z", "X")
+DEAD = ("Z", "X")  # the states of a zombie, and of a process that is being removed
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,13 @@ def parse(stat: str) -> ProcessEntry | None:
     head, _, tail = stat.rpartition(")")
     fields = tail.split()
     try:
-        return ProcessEntry(int(head.split(" ", 1)[0]), fields[0], int(fields[3]), int(fields[19]), int(fields[1]))
+        return ProcessEntry(
+            pid=int(head.split(" ", 1)[0]),
+            state=fields[0],
+            parent=int(fields[1]),
+            session=int(fields[3]),
+            start=int(fields[19]),
+        )
     except (IndexError, ValueError):
         return None
 
@@ -62,22 +68,22 @@ def all_processes() -> Iterator[ProcessEntry]:
                 yield process
 
 
-def boot() -> str:
+def read_boot_id() -> str:
     """Returns the id of the machine's last start, because process numbers begin again with each."""
     return (PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 
 def is_alive(process: ProcessEntry) -> bool:
-    now = entry(process.pid)
-    return now is not None and now.start == process.start
+    current = entry(process.pid)
+    return current is not None and current.start == process.start
 
 
 def session_of(leader: ProcessEntry) -> list[ProcessEntry]:
     """Returns the living processes of the session that ``leader``, dead or alive, has led. The kernel does not reuse
     the session's number while any of its processes lives. After that, another process may lead a session with the same
     number."""
-    now = entry(leader.pid)
-    if now is not None and now.start != leader.start:
+    current = entry(leader.pid)
+    if current is not None and current.start != leader.start:
         return []
     return [process for process in all_processes() if process.session == leader.pid and process.start >= leader.start]
 

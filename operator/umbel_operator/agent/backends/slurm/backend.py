@@ -11,8 +11,8 @@ from dataclasses import replace
 from umbel_operator import logs
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.local import actions
-from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, bound_log
-from umbel_operator.agent.backends.local.disk_errors import translated
+from umbel_operator.agent.backends.local.directory import LOG, ClientFolder, StateDirectory, rotate_large_log
+from umbel_operator.agent.backends.local.disk_errors import reporting_disk_errors
 from umbel_operator.agent.backends.local.records import Owner
 from umbel_operator.agent.backends.slurm.jobs import CancelJob, SlurmJobs, SubmitJob
 from umbel_operator.agent.backends.slurm.queue import Queue
@@ -91,11 +91,11 @@ class SlurmBackend:
         return {content.owner.client for content in folders if not content.owner.retained}
 
     async def count_trials(self) -> int:
-        with translated():
+        with reporting_disk_errors():
             return len(await asyncio.to_thread(self._directory.running_trials))
 
     async def remove_abandoned_snapshots(self) -> None:
-        with translated():
+        with reporting_disk_errors():
             await asyncio.to_thread(abandoned.remove_on_disk, self._directory.path)
 
     async def watch(self, changed: Callable[[str], None]) -> None:
@@ -201,21 +201,21 @@ class SlurmBackend:
     # ---- called in threads
 
     def _folders_of(self, name: str) -> tuple[ClientFolder, ...]:
-        with translated():
+        with reporting_disk_errors():
             return self._directory.of(name)
 
     def _all_folders(self) -> list[ClientFolder]:
-        with translated():
+        with reporting_disk_errors():
             folders = self._directory.all()
             for content in folders:
-                bound_log(content.folder / LOG)
+                rotate_large_log(content.folder / LOG)
                 for message in collect_from_slurm(content.folder):
                     logs.warning("a client's container is not as promised", client=content.owner.client, error=message)
             return folders
 
     def _carry_out(self, action: object) -> None:
-        with translated():
-            actions.do(action)
+        with reporting_disk_errors():
+            actions.carry_out(action)
 
 
 def _unreachable(error: Unavailable | Rejected, *, log: bool = True) -> BackendError:

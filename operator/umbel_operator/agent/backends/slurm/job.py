@@ -155,7 +155,7 @@ class SlurmJob:
         words = client_command.arguments(
             self.client, self.site, server, self.folder, data, slurm.app_path, grace, report
         )
-        words += client_command.fence(self.folder, token)
+        words += client_command.fence_arguments(self.folder, token)
         words += [f"--rank-host={slurm.rank_host}"] if slurm.rank_host is not None else []
         return words
 

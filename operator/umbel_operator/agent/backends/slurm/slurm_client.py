@@ -84,7 +84,7 @@ class SlurmClient(FolderClient):
     @property
     def first_started(self) -> float | None:
         """Also counts a first start that is not recorded yet, because the agent may not have run for long."""
-        own = self._own
+        own = self._own_folder
         return super().first_started or (self._started_at(own) if own is not None else None)
 
     @property
@@ -92,13 +92,13 @@ class SlurmClient(FolderClient):
         return False  # the scheduler itself knows how long a job has been queued
 
     def run(self, wanted: bool, draft: Draft) -> None:
-        own = self._own
+        own = self._own_folder
         if own is None:
             return
         self._cancel_others(own, draft)
         self._record_first_start(own, draft)
         if not wanted:
-            self._end(own, draft)
+            self._end_client(own, draft)
             return
         start = own.start
         server = self._client.server or (start.server if start else None)
@@ -112,7 +112,7 @@ class SlurmClient(FolderClient):
             start.stopping is not None
             or client_command.is_outdated(start.digest, request.digest(), self._client, self._site)
         ):
-            if not self._end(own, draft):
+            if not self._end_client(own, draft):
                 return
             start = None
         if start is None:
@@ -121,7 +121,7 @@ class SlurmClient(FolderClient):
             self._continue(own, start, request, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
-        own = self._own
+        own = self._own_folder
         if own is not None and own.report is not None:
             return not_ready(FINISHED, "the client knows that the job has ended")
         start = own.start if own is not None else None
@@ -208,7 +208,7 @@ class SlurmClient(FolderClient):
     def _record_first_start(self, own: ClientFolder, draft: Draft) -> None:
         at = self._started_at(own)
         if at is not None:
-            self._begin(own, at, draft)
+            self._record_first_start_at(own, at, draft)
 
     def _started_at(self, own: ClientFolder) -> float | None:
         """Returns when the client's present job has started. Time in the queue does not count. If nobody has seen the
@@ -238,7 +238,7 @@ class SlurmClient(FolderClient):
     def _job(self, start: ClientStart) -> BatchJob | None:
         return self._jobs.find(start, self._site.silo)
 
-    def _alive(self, content: ClientFolder) -> bool:
+    def _is_alive(self, content: ClientFolder) -> bool:
         """Whether the client has a job that has not ended. A job that was submitted and not seen yet may exist."""
         start = content.start
         if start is None:
@@ -249,13 +249,13 @@ class SlurmClient(FolderClient):
         unseen = not start.job and not start.refused and self._now - start.started < UNSEEN_SECONDS
         return unseen or bool(self._jobs.others(content.folder, self._site.silo, ()))
 
-    def _end(self, content: ClientFolder, draft: Draft) -> bool:
+    def _end_client(self, content: ClientFolder, draft: Draft) -> bool:
         start = content.start
         self._cancel_others(content, draft)
         self._record_first_start(content, draft)  # otherwise the first start would be lost with the record
         if start is None:
-            return not self._alive(content)
-        if not self._alive(content):
+            return not self._is_alive(content)
+        if not self._is_alive(content):
             draft.actions.append(RecordStart(content.folder, None))
             return True
         draft.look_again(LOOK_SECONDS)

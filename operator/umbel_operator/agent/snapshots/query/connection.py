@@ -40,7 +40,8 @@ def read_only_connection(url: str, password: str | None) -> Iterator[Connection]
     except (exc.DBAPIError, engine.dialect.loaded_dbapi.Error) as error:
         cause: Any = getattr(error, "orig", error)
         is_lost = connection.invalidated or engine.dialect.is_disconnect(cause, connection.connection, None)
-        if is_lost or BUSY.search(str(cause)) or str(getattr(cause, "sqlstate", "")).startswith(TEMPORARY_STATES):
+        sql_state = str(getattr(cause, "sqlstate", ""))
+        if is_lost or BUSY.search(str(cause)) or sql_state.startswith(TEMPORARY_STATES):
             raise SnapshotError(f"the query was broken off: {quote(cause, password)}", is_temporary=True) from None
         remedy = "write one SELECT that this account may run"
         if ";" in quote(cause, password):  # PostgreSQL runs it as a subquery, where even a comment cannot follow one
@@ -72,11 +73,11 @@ def _connect(engine: Engine, password: str | None) -> Connection:
     try:
         return engine.connect()
     except exc.DBAPIError as error:
-        words = quote(error.orig, password)
+        cause = quote(error.orig, password)
         is_refused = REFUSED_LOGIN.search(str(error.orig)) or (was_up and _is_known_to_be_up(engine))
-        if is_refused and not BUSY.search(words):
-            raise SnapshotError(f"the database refuses the login: {words}; correct the url or the password") from None
-        raise SnapshotError(f"the database cannot be reached: {words}", is_temporary=True) from None
+        if is_refused and not BUSY.search(cause):
+            raise SnapshotError(f"the database refuses the login: {cause}; correct the url or the password") from None
+        raise SnapshotError(f"the database cannot be reached: {cause}", is_temporary=True) from None
 
 
 def _is_known_to_be_up(engine: Engine) -> bool:

@@ -16,6 +16,7 @@ from umbel_operator.agent.snapshots.query.postgres_rows import PostgresRows
 from umbel_operator.agent.snapshots.query.query_rows import QueryRows, csv_line
 
 BLOCK_BYTES = 8 << 20
+LINE_OVERHEAD_BYTES = 50  # what Python needs for each line, beside its text
 COPY_DRIVER = "psycopg"
 
 
@@ -80,7 +81,7 @@ def _in_blocks(lines: Iterable[bytes]) -> Iterator[list[bytes]]:
     size = 0
     for line in lines:
         block.append(line)
-        size += len(line) + 50  # with what Python needs for each line
+        size += len(line) + LINE_OVERHEAD_BYTES
         if size >= BLOCK_BYTES:
             yield block
             block, size = [], 0

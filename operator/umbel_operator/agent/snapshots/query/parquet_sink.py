@@ -19,7 +19,10 @@ import pyarrow.parquet
 
 from umbel_operator.agent.snapshots.messages import SnapshotError
 
-ANY_DECIMAL = pa.decimal128(38, 0)  # stands for a decimal with as many digits as its values need
+INT64_DIGITS = 19
+DECIMAL128_DIGITS = 38
+DECIMAL256_DIGITS = 76
+ANY_DECIMAL = pa.decimal128(DECIMAL128_DIGITS, 0)  # stands for a decimal with as many digits as its values need
 
 
 class ParquetSink:
@@ -100,11 +103,15 @@ class ParquetSink:
         lengths = pc.binary_length(cells)
         points = pc.find_substring(cells, ".")
         before_point = pc.if_else(pc.less(points, 0), lengths, points)
-        whole, scale = self._digits.get(name, (19 if self._parts else 0, 0))  # an earlier part may have integers
-        whole = max(whole, pc.max(before_point).as_py() or 0)
-        scale = max(scale, (pc.max(pc.subtract(lengths, before_point)).as_py() or 0) - 1)
-        self._digits[name] = whole, scale
-        return pa.decimal128(38, scale) if whole + scale <= 38 else pa.decimal256(max(76, whole + scale), scale)
+        from_point_on = pc.subtract(lengths, before_point)
+        least_whole_digits = INT64_DIGITS if self._parts else 0  # an earlier part may have integers
+        whole_digits, scale = self._digits.get(name, (least_whole_digits, 0))
+        whole_digits = max(whole_digits, pc.max(before_point).as_py() or 0)
+        scale = max(scale, (pc.max(from_point_on).as_py() or 0) - 1)
+        self._digits[name] = whole_digits, scale
+        if whole_digits + scale <= DECIMAL128_DIGITS:
+            return pa.decimal128(DECIMAL128_DIGITS, scale)
+        return pa.decimal256(max(DECIMAL256_DIGITS, whole_digits + scale), scale)  # Arrow refuses more than it holds
 
 
 def _open_writer(path: Path, schema: pa.Schema) -> pyarrow.parquet.ParquetWriter:

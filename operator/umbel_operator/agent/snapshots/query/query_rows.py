@@ -28,6 +28,7 @@ TYPES = {
     "times with a zone": pa.timestamp("us", "UTC"),
     "text": pa.string(),
 }
+# A column of one of these kinds can also hold those without a change.
 INCLUDED_KINDS = {"large integers": {"integers"}, "floats": {"integers"}, "decimals": {"integers", "large integers"}}
 
 
