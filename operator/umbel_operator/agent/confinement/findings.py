@@ -39,7 +39,7 @@ class Promises(BaseModel, frozen=True):
 
 
 class Finding(NamedTuple):
-    """One row of the table. Only "REFUSED" keeps a client from starting. With "FAULT", it cannot do its work."""
+    """One row of the table. Only "REFUSED" keeps a client from starting. With "FAULT", it starts and lacks files."""
 
     topic: str
     verdict: Literal["good", "listed", "warning", "FAULT", "REFUSED"]

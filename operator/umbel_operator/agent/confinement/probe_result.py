@@ -65,7 +65,11 @@ class ProbeResult(BaseModel, frozen=True):
         return printable("\n".join(lines))
 
     def _summary(self) -> str:
-        consequences = {"REFUSED": "jobs are refused", "FAULT": "jobs cannot work", "warning": "jobs run with warnings"}
+        consequences = {
+            "REFUSED": "jobs are refused",
+            "FAULT": "jobs start, but cannot use all their files",
+            "warning": "jobs run with warnings",
+        }
         for verdict, consequence in consequences.items():
             topics = [finding.topic for finding in self.findings if finding.verdict == verdict]
             if topics:
