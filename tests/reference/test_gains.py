@@ -139,3 +139,14 @@ def test_a_dropout_after_the_census_costs_at_most_the_gain(dropout: str, tmp_pat
         assert gain == expect_loss_gain(played)
     else:
         assert gain["reason"].startswith("4 silos have")
+
+
+def test_a_sum_that_all_silos_have_left_counts_as_failed(tmp_path: Path) -> None:
+    class WithoutVectors(MaskedWithTrials):
+        def receive(self, name: str, step: pb.SumStep) -> None:
+            if not step.HasField("words"):
+                super().receive(name, step)
+
+    played = WithoutVectors(Compared(masks="Quorum"), tmp_path)
+    played.run()
+    assert played.board.rounds[-1]["withheld"] == {"not_unmasked": 2}  # the sums of the training and the evaluation

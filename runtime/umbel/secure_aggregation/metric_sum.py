@@ -96,6 +96,8 @@ class MetricSum(ServerSum):
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
             if len(self._summed) < self._layout.min_survivors:  # the silos would refuse to unmask this sum
                 self.drop(self.present - self._summed)
+                if len(self.present) < self.context.threshold:
+                    return self.fail()
                 self._restart_without_dropouts(now)
                 return self.tick(now)
             self.close(self._summed, now)
