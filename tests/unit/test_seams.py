@@ -24,6 +24,7 @@ MAY_ASK_FOR_MASKS = {
     "client/privacy/protection.py": "decides for the silo, and compares the server's job with the approved terms",
     "client/privacy/masked_tasks.py": "the silo's secure implementation",
     "programs/answering_member.py": "compares the server's program with the approved terms",
+    "simulation/answer_handler.py": "a virtual silo tells as little of its best round as a masked one",
     "core/strategy_checks.py": "validates the model and the strategy, which the manifest cannot know",
     "core/columns.py": "compares ranks in place of the names of columns, which would bypass the masks",
     "privacy/terms.py": "copies the setting into the terms",

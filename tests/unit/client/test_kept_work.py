@@ -81,7 +81,7 @@ def test_any_other_difference_does(fields: dict) -> None:
 
 def test_each_field_of_a_task_was_considered() -> None:
     harmless = {"attempt", "epoch", "seconds_left", "grace_seconds", "timeout_seconds"}
-    harmless |= {"model_codec", "model_difference", "committed"}
+    harmless |= {"model_codec", "model_difference", "committed", "oldest_round"}
     assert set(pb.Task.DESCRIPTOR.fields_by_name) == harmless | set(DECIDING_FIELDS)
 
 

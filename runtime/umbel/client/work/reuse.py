@@ -14,7 +14,7 @@ from typing import NamedTuple
 from umbel.wire import umbel_pb2 as pb
 
 # The fields of a task that decide its result. The others say which attempt it is, how much time it has, how the model
-# travels, and what was committed before that model.
+# travels, what was committed before that model, and which earlier updates can still count.
 DECIDING_FIELDS = (
     "phase",
     "round",
