@@ -43,7 +43,7 @@ class LocalRun(Place):
         initial_loss = json.loads(initial.read_text())["evaluate"]["loss"] if initial.exists() else None
         return Ending(facts["outcome"], facts["reason"].partition(":")[0], warnings, result, initial_loss)
 
-    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+    def fetch_files(self, silo: str) -> Path:
         return self.run.path / "silos" / silo / "state/umbel-work"
 
     def signal_client(self, silo: str, number: signal.Signals) -> None:

@@ -50,7 +50,7 @@ class Place(ABC):
     def signal_client(self, silo: str, number: signal.Signals) -> None: ...
 
     @abstractmethod
-    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+    def fetch_files(self, silo: str) -> Path:
         """Returns a folder with the files that the job's code has saved in this silo."""
 
     def kill_client(self, silo: str) -> None:

@@ -115,7 +115,8 @@ class HubWithPods(Hub):
         self.as_author("model", "get", self.name, "-o", out)
         return result_in(out / "result.json" if out.is_dir() else out)
 
-    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+    def fetch_files(self, silo: str) -> Path:
+        new_folder = self.folder / f"{self.name}.files"
         umbel("agent", "files", self.name, "-o", new_folder, "--kubeconfig", self.node.kubeconfig, "--namespace", silo)
         return new_folder
 

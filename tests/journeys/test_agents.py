@@ -74,7 +74,8 @@ class HubWithAgents(Hub):
     def ask_agent(self, silo: str, *words: str) -> str:
         return self._agents[silo].ask(*words)
 
-    def fetch_files(self, silo: str, new_folder: Path) -> Path:
+    def fetch_files(self, silo: str) -> Path:
+        new_folder = self._agents[silo].folder / f"{self.name}.files"  # the agent's user may write only there
         self.ask_agent(silo, "files", self.name, "-o", str(new_folder))
         return new_folder
 

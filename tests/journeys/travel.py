@@ -45,7 +45,7 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
                 _start_with_event(journey, place, manifest)
             _compare(journey, place.ending(), simulation.ending(), place.silos[-1])
             if journey.keeps_files:
-                saved = place.fetch_files(place.silos[-1], folder / "files")
+                saved = place.fetch_files(place.silos[-1])
                 assert [(saved / f"round-{number}.txt").read_text() for number in (1, 2, 3)] == ["1", "2", "3"]
         except BaseException:
             print(place.story(), "--- the simulation", simulation.story(), sep="\n")
