@@ -175,7 +175,7 @@ async def test_a_trial_has_a_claim_of_its_own(
         assert "omop" not in pod
         assert not await namespace.silo.backend.known(), "the agent would remove it as an orphan"
 
-        # Whoever deletes the pod of a killed trial thereby deletes its snapshot.
+        # Deleting the pod of a killed trial also deletes its snapshot.
         with_own_rights = kube.Kube.from_kubeconfig(api.kubeconfig)
         running = asyncio.create_task(run_in_pod(with_data, with_own_rights, namespace.name))
         try:

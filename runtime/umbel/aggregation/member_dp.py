@@ -241,7 +241,8 @@ class _EqualWeights(Reducer):
     """A `Reducer` that also sums each metric with the same weight for every member. One member then moves the sum by
     at most the metric's range, however many examples it has."""
 
-    # Of the members that have a value: the sum of its distance from the middle of the range, and their number.
+    # For each metric, over the members that have a value: their summed distances from the middle of its range, and
+    # their number.
     offsets: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
     reporters: Counter[str] = field(default_factory=Counter)
 
