@@ -77,7 +77,7 @@ def resolved_manifest(job: FederatedJob) -> str:
         spec["server"]["expose"].pop(name, None)
     if job.spec.server.transports == ("grpc",):
         del spec["server"]["transports"]
-    if not (job.spec.results.by_silo or job.spec.results.compare_with):
+    if not any(spec["results"].values()):
         del spec["results"]
     if not job.spec.evaluation.initial:
         spec["evaluation"].pop("initial", None)
