@@ -41,7 +41,13 @@ SITE = (f"--set=site.silo={SILOS[0]}", "--set=hub.existingSecret=any")
 
 
 @pytest.fixture
-def operator(api: Api, tmp_path: Path) -> Iterator[Operator]:
+def earlier_calls(api: Api) -> int:
+    """How many calls the operators of other tests have made. One of those tests has some refused on purpose."""
+    return len(list(api.calls(OPERATOR)))
+
+
+@pytest.fixture
+def operator(api: Api, tmp_path: Path, earlier_calls: int) -> Iterator[Operator]:
     """An operator with the permissions that the chart gives it."""
     gateways(api)
     install(api, SILOS)
@@ -56,14 +62,16 @@ def operator(api: Api, tmp_path: Path) -> Iterator[Operator]:
     started.kill()
 
 
-def test_the_operator_needs_exactly_its_permissions(api: Api, operator: Operator, tmp_path: Path) -> None:
+def test_the_operator_needs_exactly_its_permissions(
+    api: Api, operator: Operator, earlier_calls: int, tmp_path: Path
+) -> None:
     _joined(api, tmp_path)
     lives = _deleted_with_its_model, _behind_a_gateway, _lost_with_its_node, _after_a_job_of_the_same_name, _expired
     for life in lives:
         life(api)
     _unstamped_while_nobody_looked(api, operator)
     granted = {right for role in _roles(charts.HUB) for right in rights.granted(role["rules"])}
-    calls = list(api.calls(OPERATOR))
+    calls = list(api.calls(OPERATOR))[earlier_calls:]
     used = rights.used(calls)
     assert not rights.refused(calls)
     assert rights.unused(granted, used) == []
