@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -11,6 +13,12 @@ from umbel.client.initial import make
 from umbel.sdk.reported_metrics import valid_metrics
 from umbel.sdk.seeding import seed_globals
 from umbel.sdk.step_counter import StepCounter
+
+
+def child_environment() -> dict[str, str]:
+    """The variables for a new process that imports this package, and the helpers of all tests."""
+    unit = Path(__file__).parents[1]
+    return os.environ | {"PYTHONPATH": os.pathsep.join([str(unit), str(unit.parent), os.environ.get("PYTHONPATH", "")])}
 
 
 class Steps(NamedTuple):

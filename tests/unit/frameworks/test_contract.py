@@ -7,12 +7,10 @@ has a new process.
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from copy import deepcopy
 from functools import cache, partial
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -40,7 +38,7 @@ from .framework_scripts import (
     with_a_mode,
     with_own_callback,
 )
-from .silo import Silo, unused
+from .silo import Silo, child_environment, unused
 from .torch_scripts import (
     LOADER,
     ROUNDS,
@@ -191,8 +189,7 @@ def test_rounds_equal_the_epochs_of_the_plain_script(name, tmp_path):
 
 
 def test_they_do_so_with_a_new_process_in_each_round(tmp_path):
-    path = os.pathsep.join([str(Path(__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
-    environment = os.environ | {"PYTHONPATH": path, "KERAS_BACKEND": "jax"}
+    environment = child_environment() | {"KERAS_BACKEND": "jax"}
     for number in range(1, ROUNDS + 1):
         command = [sys.executable, "-m", "frameworks.new_processes", str(number)]
         ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import copy
-import os
 import subprocess
 import sys
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -22,7 +20,7 @@ from umbel.sdk.api import Unsupported
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.pooled import Pooled
 
-from .silo import Silo, Steps, all_done, unused
+from .silo import Silo, Steps, all_done, child_environment, unused
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -349,5 +347,4 @@ assert silo.train(cut_at=3) == Steps(done=3, planned=4, partial=True)
 
 
 def test_a_trainer_that_train_itself_imports_stops_at_the_deadline():
-    path = os.pathsep.join([str(Path(__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
-    subprocess.run([sys.executable, "-c", IMPORTS_LATE], env=os.environ | {"PYTHONPATH": path}, check=True)
+    subprocess.run([sys.executable, "-c", IMPORTS_LATE], env=child_environment(), check=True)

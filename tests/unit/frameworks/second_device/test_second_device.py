@@ -5,27 +5,24 @@ torch cannot forget a device, so the checks run in a process of their own.
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from ..silo import child_environment
 from .device import compiled
 
 pytestmark = [pytest.mark.system, pytest.mark.frameworks]  # a C++ compiler
 
-HERE = Path(__file__).parent
-
 
 def test_the_adapters_train_on_a_second_device(tmp_path: Path) -> None:
     library = compiled(tmp_path)
-    path = os.pathsep.join([str(HERE.parents[1]), os.environ.get("PYTHONPATH", "")])
     checks = subprocess.run(
         [sys.executable, "-m", "frameworks.second_device.checks", library],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": path},
+        env=child_environment(),
         capture_output=True,
         text=True,
         check=False,
