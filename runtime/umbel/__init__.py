@@ -1,7 +1,8 @@
 """Umbel: federated learning, from a laptop to many clusters.
 
 The public names of the SDK. Each is imported when it is first used, so that a command that needs none of them, or a
-client of another framework, does not pay for it.
+client of another framework, does not pay for it. To read the code, begin with `sdk` for what a user's code
+sees, or with `rounds` for what the server does.
 """
 
 from __future__ import annotations

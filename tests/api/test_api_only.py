@@ -34,7 +34,7 @@ def test_a_deleted_namespace_is_emptied(api: Api) -> None:
 
 
 async def test_a_long_list_is_read_in_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kube.client, "PAGE", 2)
+    monkeypatch.setattr(kube.kube, "PAGE", 2)
     api.kubectl("create", "namespace", "listed")
     names = {f"item-{number}" for number in range(5)}
     for name in names:

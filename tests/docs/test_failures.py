@@ -120,7 +120,7 @@ TIMES = {
     "The hub's operator: The process or its node fails.": [s(lease.LEASE_SECONDS)],
     "The hub's operator: It stays down.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT)],
     "The hub's operator: Its watches stop delivering events.": [minutes(health.DEAF_SECONDS + CHART_PROBE)],
-    "The hub's operator: A connection to the API dies unnoticed.": [s(kube.client.WATCH_SECONDS)],
+    "The hub's operator: A connection to the API dies unnoticed.": [s(kube.kube.WATCH_SECONDS)],
     "The hub's operator: The hub's API server is unreachable.": [s(requeue_intervals.RETRY_SECONDS[1])],
     "The hub's operator: Somebody changes or deletes an object of a job.": [
         s(requeue_intervals.READ_SECONDS),
@@ -130,7 +130,7 @@ TIMES = {
         s(silo_registry.SILENT_SECONDS),
         s(silo_registry.SILENT_SECONDS + silo_registry.LOOK_SECONDS),
     ],
-    "A silo's agent: The hub's API is out of reach.": [s(kube.client.PAUSE_SECONDS[1])],
+    "A silo's agent: The hub's API is out of reach.": [s(kube.kube.PAUSE_SECONDS[1])],
     "A silo's agent: The agent misses the event that a client is no longer wanted.": [s(agent.SWEEP_SECONDS)],
     "A silo's agent: Its token is not renewed in time.": [
         h(TOKEN / HOUR),
@@ -148,7 +148,7 @@ TIMES = {
         minutes(agent.STUCK_SECONDS + CHART_PROBE),
     ],
     "The entrance and the outlet: All replicas are down, or the ingress refuses new connections.": [
-        s(max(Timing().longest_retry, kube.client.PAUSE_SECONDS[1]))
+        s(max(Timing().longest_retry, kube.kube.PAUSE_SECONDS[1]))
     ],
     "The entrance and the outlet: The outlet ends.": [s(Timing().longest_retry)],
     "Everything at once: The whole hub cluster restarts.": [s(requeue_intervals.RETRY_SECONDS[1])],

@@ -29,7 +29,7 @@ from umbel_operator.kube import (
     ApiError,
     Kube,
 )
-from umbel_operator.kube.client import MERGE
+from umbel_operator.kube.kube import MERGE
 
 MANAGER = "umbel-silo-invite"
 TOKEN_BYTES = 16

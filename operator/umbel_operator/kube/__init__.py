@@ -1,7 +1,7 @@
-"""Calls the Kubernetes API. `client` has the requests and the kinds, and `kubeconfig` reads the credentials."""
+"""Calls the Kubernetes API. Begin with `kube`, which has the requests. `kubeconfig` reads the credentials."""
 
 from umbel_operator.kube.api_errors import ApiError
-from umbel_operator.kube.client import (
+from umbel_operator.kube.kube import (
     CONFIG_MAP,
     DEPLOYMENT,
     EARLIER_TLS_ROUTE,

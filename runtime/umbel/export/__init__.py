@@ -1,4 +1,4 @@
-"""`umbel export`: turns a job's model into a folder that loads without Umbel.
+"""`umbel export`: turns a job's model into a folder that loads without Umbel. Begin with `folder`.
 
 source      finds the model's file, its record, and the settings with which the job has built it
 folder      starts the child process, and puts the finished folder in its place

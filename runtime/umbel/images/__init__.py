@@ -1,4 +1,4 @@
-"""Builds the container image of a job, for `umbel build`.
+"""Builds the container image of a job, for `umbel build`. Begin with `recipe`.
 
 recipe        writes a job's Containerfile, and chooses its base image
 packages      finds the packages that a manifest's settings need

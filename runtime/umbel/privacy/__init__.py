@@ -1,4 +1,4 @@
-"""Differential privacy, and the terms that a silo has approved.
+"""Differential privacy, and the terms that a silo has approved. Begin with `terms`.
 
 Keeping the data in a silo does not keep it secret: a model or a metric can reveal what it was computed from.
 Differential privacy bounds what one unit can change, and adds noise in proportion to that bound. The unit is an

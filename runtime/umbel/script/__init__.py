@@ -1,5 +1,7 @@
 """Federates a training script as it is. Outside a job these functions do nothing, so the script still trains alone.
 
+Begin with `run`.
+
 In a job, the script runs once in each silo, and keeps running. At the end of a round it hands over its weights, and
 gets the global ones in place. Its optimizer, its schedulers and its variables simply live on.
 """

@@ -1,5 +1,7 @@
 """Secure aggregation (Bonawitz et al. 2017): both sides of the protocol, without IO or a clock.
 
+Begin with `server_side`.
+
 The server needs only the sum of the updates, but a single update can reveal a silo's data. So each silo adds random
 masks to its update. The masks that two silos share cancel in the sum, and the others are removed at the end.
 

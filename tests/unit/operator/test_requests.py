@@ -22,7 +22,7 @@ async def ask(monkeypatch: pytest.MonkeyPatch, busy: int) -> tuple[object, float
         return web.json_response({"metadata": {"name": "a"}})
 
     async with serving(answer) as api:
-        monkeypatch.setattr(kube.client, "asyncio", clock)
+        monkeypatch.setattr(kube.kube, "asyncio", clock)
         began = clock.now
         return await api.request("GET", POD, params={"watch": "no"}), clock.now - began
 

@@ -72,8 +72,8 @@ async def pauses_of(monkeypatch: pytest.MonkeyPatch, watches: Callable[[Waits, i
         return watches(clock, next(asked))
 
     async with serving(answer) as api:
-        monkeypatch.setattr(kube.client, "asyncio", clock)
-        monkeypatch.setattr(kube.client, "time", clock)
+        monkeypatch.setattr(kube.kube, "asyncio", clock)
+        monkeypatch.setattr(kube.kube, "time", clock)
         with pytest.raises(Enough):
             async for _ in api.watch(kube.SILO):
                 pass

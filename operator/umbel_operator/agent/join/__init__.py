@@ -1,4 +1,4 @@
-"""How a silo joins a hub, and keeps its access.
+"""How a silo joins a hub, and keeps its access. Begin with `hub_access`.
 
 decisions     when a join bundle is used: pure
 client        calls the hub's join service

@@ -1,5 +1,5 @@
 """The silo's route out. Its clients connect to the outlet, which reaches their servers directly or through the
-entrance.
+entrance. Begin with `forwarding`.
 
 forwarding      passes on the clients' connections
 client_hello    reads the server's name from the first bytes of a connection: pure

@@ -1,4 +1,4 @@
-"""Freezes the rows of a site's query in a file, which a job gets in place of the database.
+"""Freezes the rows of a site's query in a file, which a job gets in place of the database. Begin with `state`.
 
 messages     what the program that runs the query is asked, and what it answers: pure
 state        where a client's snapshot stands, and the dataset that it becomes: pure

@@ -1,5 +1,7 @@
 """Exact results, and the checks that refuse a step which would reveal fewer than `minExamples` rows.
 
+Begin with `describe`.
+
 This package is frozen: it learns no new case. `describe`, `models` and `curves` are the steps.
 
 Suppressing small counts (`umbel.analytics.suppression`) is not enough. A regression can fit one patient exactly, and

@@ -1,4 +1,4 @@
-"""The rules of ``results: Rounded``: small counts are hidden, and every other number is rounded.
+"""The rules of ``results: Rounded``: small counts are hidden, and every other number is rounded. Begin with `numbers`.
 
 Exact results give a patient away as soon as two of them differ by that patient, in one job or in two. No check finds
 all such pairs, and the checks of `umbel.analytics.exact` refuse many ordinary studies. So these rules round each

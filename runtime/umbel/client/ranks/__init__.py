@@ -1,4 +1,4 @@
-"""A client that consists of several processes, called ranks, which train together as one member.
+"""A client that consists of several processes, called ranks, which train together as one member. Begin with `leader`.
 
 Rank 0 represents the client: only it speaks to the server, keeps the state and sends the update. Each call of the
 user's code happens at every rank, with the parameters of rank 0. Rank 0 tells the others about calls and about WrapUp

@@ -1,5 +1,7 @@
 """Runs the script of spec.app.script in a process of its own, and presents it to the rest of Umbel as a client.
 
+Begin with `client`.
+
 A silo, a simulation and the server all do this in the same way. Scripts share no modules, generators or files.
 
 client       turns each call of a `Client` into a task for the script

@@ -1,4 +1,4 @@
-"""Runs the user's code in a process of its own, as the user's own script would run.
+"""Runs the user's code in a process of its own, as the user's own script would run. Begin with `user_code`.
 
 A client consists of two processes. The first, `umbel client`, speaks to the server. It holds the session, the
 eligibility rules and gRPC, and imports none of the user's code. It starts the second process, which calls the user's

@@ -1,5 +1,7 @@
 """Loads the trained values into a model, and saves it. This runs in the process in which the job's code has built it.
 
+Begin with `checks`.
+
 checks     whether the code still makes the model of the file
 tensors    plain arrays, for JAX, NumPy, scikit-learn and any other client
 keras, torch    a model of that framework; using one of these modules imports it

@@ -87,7 +87,7 @@ def federate(
         >>> round(run.model["slope"].item(), 1)
         2.0
     """
-    client = JaxClient(initial, train, evaluate, examples, steps)
+    client = JaxAdapter(initial, train, evaluate, examples, steps)
     return client.declare(num_examples, stops_early)
 
 
@@ -123,7 +123,7 @@ def load(initial: Any, path: str | os.PathLike[str]) -> Any:
     return jax.tree_util.tree_unflatten(jax.tree_util.tree_structure(tree), leaves)
 
 
-class JaxClient(Adapter):
+class JaxAdapter(Adapter):
     """The client that `umbel.jax.federate` makes."""
 
     how_buffers = "inferred from the names batch_stats, opt_state and BatchStat; declare others by umbel.buffer(array)"

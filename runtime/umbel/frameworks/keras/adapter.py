@@ -100,7 +100,7 @@ def federate(
         >>> round(run.model["dense.kernel"].item(), 1)
         2.0
     """
-    client = KerasClient(model, train, evaluate, examples, steps)
+    client = KerasAdapter(model, train, evaluate, examples, steps)
     return client.declare(num_examples, stops_early)
 
 
@@ -142,7 +142,7 @@ def load_file(model: Any, file: ModelFile, remedy: str) -> list[Unloaded]:
     return [Unloaded(name, partial(value_of, weight), id(weight) not in frozen) for name, weight in not_loaded.items()]
 
 
-class KerasClient(Adapter, ModelBuilder):
+class KerasAdapter(Adapter, ModelBuilder):
     """The client that `umbel.keras.federate` makes."""
 
     how_frozen = "declared by layer.trainable = False in the factory"

@@ -17,7 +17,7 @@ from umbel.frameworks.inferred.lightning.hook_changes import numbers_put_back
 from umbel.frameworks.inferred.lightning.stale_reads import noticing_counters
 from umbel.frameworks.inferred.transformers.trainer_check import CheckedConfigs, until_round_is_needed
 from umbel.frameworks.lightning.round_hooks import interruptible, keep_sigterm, package_of
-from umbel.frameworks.torch.adapter import Source, TrainerClient
+from umbel.frameworks.torch.adapter import Source, TrainerAdapter
 from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import WholeDataset
@@ -89,7 +89,7 @@ def federate(
     """
     if not callable(trainer):
         raise TypeError("`trainer` must make a Trainer for each round; write `lambda: Trainer(…)`")
-    client = LightningClient(module, trainer, examples)
+    client = LightningAdapter(module, trainer, examples)
     return client.declare(num_examples, stops_early)
 
 
@@ -122,7 +122,7 @@ class LightningExamples(Examples):
         return super()._splits(returned, ctx)
 
 
-class LightningClient(TrainerClient):
+class LightningAdapter(TrainerAdapter):
     """The client that `umbel.lightning.federate` makes."""
 
     def __init__(self, module: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:

@@ -105,7 +105,7 @@ def federate(
         True
     """
     estimators = Estimators(model, features, classes, outputs, dtype)
-    client = SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers)
+    client = SklearnAdapter(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers)
     return client.declare(num_examples, stops_early)
 
 
@@ -165,7 +165,7 @@ def load_file(estimator: Any, file: ModelFile, remedy: str) -> Any:
     return estimator
 
 
-class SklearnClient(Adapter, ModelBuilder):
+class SklearnAdapter(Adapter, ModelBuilder):
     """The client that `umbel.sklearn.federate` makes."""
 
     how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"

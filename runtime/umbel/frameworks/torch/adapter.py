@@ -67,7 +67,7 @@ SAME_SEED = Remark(
 TRANSFORMERS_TRAINER = "transformers.trainer"
 
 
-class TorchClient(Adapter, ModelBuilder):
+class TorchAdapter(Adapter, ModelBuilder):
     """The client that `umbel.torch.federate` makes."""
 
     how_frozen = "declared by requires_grad=False in the factory, and inferred for a buffer with infinities"
@@ -108,7 +108,7 @@ class TorchClient(Adapter, ModelBuilder):
         """A silo counts when it joins, so a wrong ``keep`` is refused before round 1."""
         self._variables.check(ctx)
         count = super().num_examples(ctx)
-        TorchClient.check_model(self, self._same_context(ctx))  # a job that starts from a file may skip it
+        TorchAdapter.check_model(self, self._same_context(ctx))  # a job that starts from a file may skip it
         return count
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
@@ -428,7 +428,7 @@ class TorchClient(Adapter, ModelBuilder):
         return module
 
 
-class TrainerClient(TorchClient):
+class TrainerAdapter(TorchAdapter):
     """A client whose trainer knows the length of a round, so that it is called once, whatever ``config`` says."""
 
     how_stops = "the code of the trainer's callbacks"

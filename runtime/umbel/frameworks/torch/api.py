@@ -10,7 +10,7 @@ import torch
 
 from umbel.frameworks.common.adapter import Evaluate, Steps, Train
 from umbel.frameworks.common.examples import Count, ExamplesOf
-from umbel.frameworks.torch.adapter import Source, TorchClient
+from umbel.frameworks.torch.adapter import Source, TorchAdapter
 from umbel.frameworks.torch.loading import load_file
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
 from umbel.sdk.api import Client
@@ -91,7 +91,7 @@ def federate(
         2.0
     """
     arguments = (module, train, evaluate, examples, steps)
-    client = TorchClient(*arguments) if parallel is None else ParallelClient(*arguments).declare_parallel(parallel)
+    client = TorchAdapter(*arguments) if parallel is None else ParallelClient(*arguments).declare_parallel(parallel)
     return client.declare_keep(keep).declare(num_examples, stops_early)
 
 

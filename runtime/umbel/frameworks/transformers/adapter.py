@@ -17,7 +17,7 @@ from umbel.frameworks.common.arguments import gets_context
 from umbel.frameworks.common.examples import Count, Examples, Loader
 from umbel.frameworks.common.model_builder import processor_of
 from umbel.frameworks.inferred.transformers import trainer_callbacks, trainer_counters, trainer_subclass
-from umbel.frameworks.torch.adapter import Source, TrainerClient
+from umbel.frameworks.torch.adapter import Source, TrainerAdapter
 from umbel.frameworks.torch.dp_sgd.trainer_rows import evaluate_rows
 from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
@@ -125,7 +125,11 @@ def federate(
         True
     """
     args = (model, trainer, examples)
-    client = TransformersClient(*args) if parallel is None else ParallelTrainerClient(*args).declare_parallel(parallel)
+    client = (
+        TransformersAdapter(*args)
+        if parallel is None
+        else ParallelTransformersAdapter(*args).declare_parallel(parallel)
+    )
     return client.declare(num_examples, stops_early)
 
 
@@ -137,7 +141,7 @@ class RowExamples(Examples):
         return super()._inferred_count(batches) if length is None else length
 
 
-class TransformersClient(TrainerClient):
+class TransformersAdapter(TrainerAdapter):
     """The client that `umbel.transformers.federate` makes.
 
     It does not check the trainer at the join: `trainer` gets the model, and may keep a copy from its first call.
@@ -259,7 +263,7 @@ class TransformersClient(TrainerClient):
         return trainer
 
 
-class ParallelTrainerClient(ParallelClient, TransformersClient):
+class ParallelTransformersAdapter(ParallelClient, TransformersAdapter):
     """A client whose `Trainer` runs at several ranks. Each call has a new trainer, but the model is sharded once."""
 
     def _wrap(self, module: torch.nn.Module, ctx: Context) -> object:

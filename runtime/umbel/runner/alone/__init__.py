@@ -1,5 +1,7 @@
 """Trains one silo's part of a job alone: in a trial, and for the baseline Alone of a local run or a simulation.
 
+Begin with `training`.
+
 training  the plan, the clients and the rounds
 model     the file of the trained model, and its record
 local     the trials that `umbel run` and `umbel simulate` do before round 1

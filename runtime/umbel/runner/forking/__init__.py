@@ -1,5 +1,7 @@
 """Starts the processes of a local run quickly, by forking them from processes that have done the imports.
 
+Begin with `servers`.
+
 Most of the time that a new Python process needs goes into imports, and a run starts two processes for each silo. So a
 run has three fork servers, for the job's server, for the clients and for the user's code. Each has imported only what
 its kind of process needs, so that the user's code finds neither gRPC nor the command line. They are new Python

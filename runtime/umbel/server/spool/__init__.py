@@ -1,5 +1,7 @@
 """The encrypted spool, with which the server's memory does not depend on the model (``spec.server.spool``).
 
+Begin with `receiving`.
+
 Without it, the server holds the model, a sum of 8 bytes for each weight, and two updates in memory. With it:
 
 - Each upload goes to a file without a name, encrypted under a key of its own (`encrypted_file`).

@@ -92,7 +92,7 @@ def test_a_watch_that_is_refused_for_long_is_logged(
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
-    run(work(), kube.client)
+    run(work(), kube.kube)
     assert caplog.records, "every job waits for an hour, and nobody is told"
 
 

@@ -1,4 +1,4 @@
-"""Runs clients as Deployments in the silo's own cluster.
+"""Runs clients as Deployments in the silo's own cluster. Begin with `pod_client`.
 
 manifests        builds the objects of one client: pure
 datasets         the volumes and variables of its dataset: pure

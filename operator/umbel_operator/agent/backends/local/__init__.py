@@ -1,5 +1,7 @@
 """What the backends without a cluster have in common: a folder for each client in the agent's state directory.
 
+Begin with `folder_client`.
+
 directory       the state directory
 records         the records in a client's folder
 folder_client   one client, and the actions that it needs: pure

@@ -1,4 +1,4 @@
-"""Runs clients as processes on the agent's own machine, as its user.
+"""Runs clients as processes on the agent's own machine, as its user. Begin with `process_client`.
 
 process_table   the machine's processes
 launcher        starts a client under a small shell that records its exit status, and ends it

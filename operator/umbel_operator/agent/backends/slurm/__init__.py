@@ -1,5 +1,5 @@
 """Runs clients as jobs of a Slurm cluster. The agent runs on a login node as an ordinary user, and its state directory
-is visible on the compute nodes.
+is visible on the compute nodes. Begin with `slurm_client`.
 
 slurm_client  one client, and the actions that it needs: pure
 jobs          the jobs of all clients at the scheduler: pure

@@ -1,4 +1,4 @@
-"""The program that runs a site's query and writes its rows to a file.
+"""The program that runs a site's query and writes its rows to a file. Begin with `export`.
 
 Every database's rows first become lines of the same kind of CSV. Those are what the digest covers, whatever the format.
 

@@ -30,7 +30,7 @@ from umbel.frameworks.inferred.torch.optimizer_extras import (
     accumulated_gradients,
 )
 from umbel.frameworks.inferred.torch.optimizer_state import IN_PROCESS, STEPPED_OUTSIDE, UNSTORABLE
-from umbel.frameworks.inferred.torch.optimizers_made_in_train import MadeInTrain, Rehearse
+from umbel.frameworks.inferred.torch.optimizers_made_in_train import OptimizersMadeInTrain, Rehearse
 from umbel.sdk.adapter_state import PREFIX
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, call_of
@@ -160,7 +160,8 @@ class KeptOptimizers:
                 own = [scheduler for scheduler in own if id(scheduler) in _records[optimizer].schedulers]
             with contextlib.suppress(*UNSTORABLE):
                 self._kept.append(KeptOptimizer(optimizer, own, module))
-        self._later = MadeInTrain(module, [part for kept in self._kept for part in (kept.optimizer, *kept.schedulers)])
+        already_kept = [part for kept in self._kept for part in (kept.optimizer, *kept.schedulers)]
+        self._later = OptimizersMadeInTrain(module, already_kept)
         self._first_round: WeakKeyDictionary[Optimizer, int] = WeakKeyDictionary()  # of the other optimizers
         self._lost_steps = False  # an evaluation had no folder in which to keep a scheduler's steps
 

@@ -110,7 +110,7 @@ def _all_steps() -> Iterator[None]:
         yield
 
 
-class MadeInTrain:
+class OptimizersMadeInTrain:
     """The optimizers and schedulers that `train` has made for one module and still holds, called survivors.
 
     ``earlier`` lists those that existed before the first training. `KeptOptimizers` carries them.

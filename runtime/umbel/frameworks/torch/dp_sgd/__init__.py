@@ -1,4 +1,4 @@
-"""DP-SGD (Abadi et al. 2016, arXiv 1607.00133) for PyTorch, in two ways.
+"""DP-SGD (Abadi et al. 2016, arXiv 1607.00133) for PyTorch, in two ways. Begin with `training`.
 
 A client of `federate_loss` declares the loss of one example, and Umbel runs the loop: see `loss_client`,
 `declared_training`, `units` and `clipped_gradients`. The bound on one example's effect then holds by construction.

@@ -11,7 +11,7 @@ import torch
 from umbel.frameworks.common.adapter import Evaluate, Steps
 from umbel.frameworks.common.arguments import build, with_context
 from umbel.frameworks.common.examples import ExamplesOf, Loader
-from umbel.frameworks.torch.adapter import Source, TorchClient
+from umbel.frameworks.torch.adapter import Source, TorchAdapter
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.frameworks.torch.dp_sgd.evaluation import held_out_units
@@ -79,7 +79,7 @@ def federate_loss(
     return LossClient(module, optimizer, loss, evaluate, examples, persons, steps)
 
 
-class LossClient(TorchClient):
+class LossClient(TorchAdapter):
     """The client of `federate_loss`. Its ``_train`` is the loss."""
 
     _has_own_loop = False  # so what `optimizer` does to the module lasts for the round

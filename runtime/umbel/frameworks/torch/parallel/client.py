@@ -18,7 +18,7 @@ from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 
 from umbel.frameworks.common.examples import Loader, find_distributed_sampler
 from umbel.frameworks.inferred.torch import optimizer_state
-from umbel.frameworks.torch.adapter import TorchClient
+from umbel.frameworks.torch.adapter import TorchAdapter
 from umbel.frameworks.torch.empty_module import build_without_weights
 from umbel.frameworks.torch.parallel.led_client import LedClient
 from umbel.frameworks.torch.tensors import as_tensor
@@ -49,7 +49,7 @@ NOT_SPLIT = (
 HELD_OUT_REMEDY = "give every rank all held-out examples, without a DistributedSampler"
 
 
-class ParallelClient(TorchClient, LedClient):
+class ParallelClient(TorchAdapter, LedClient):
     """A torch client that trains by DDP or FSDP if its silo has several ranks."""
 
     _parallel: Parallel

@@ -1,4 +1,4 @@
-"""Calls a batch scheduler through its commands.
+"""Calls a batch scheduler through its commands. Begin with `base`.
 
 base        the interface `BatchScheduler`, and its errors
 slurm       its implementation with sbatch, squeue, scancel and sacct
