@@ -12,7 +12,6 @@ import umbel
 import umbel.torch
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, Dataset
-from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.many import Cohort, ManyClients
 
 pytestmark = pytest.mark.frameworks
@@ -50,7 +49,7 @@ def test_clients_that_are_trained_together_learn_what_each_learns_alone(mu: floa
     told = app.evaluate_many(together, cohort)
     for place, name in enumerate(names):
         alone = {key: values.copy() for key, values in model.items()}
-        ctx = context(name, strategy="FedProx", strategy_parameters=parameters, gradient_additions=GradientAdditions())
+        ctx = context(name, strategy="FedProx", strategy_parameters=parameters)
         app.fit(alone, ctx)
         for key, values in alone.items():
             np.testing.assert_allclose(trained[key][place], values, atol=1e-6)
