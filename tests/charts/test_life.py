@@ -146,6 +146,7 @@ def test_the_runbooks_commands_show_something_and_do_no_harm(running: Installed,
     found = set(re.findall(r"`(kubectl [^`]+|umbel (?:hub status|model (?:get|logs|ls))[^`]*)`", runbooks))
     of_the_entrance = f"kubectl -n {SYSTEM} logs -l app.kubernetes.io/name=umbel-entrance --prefix --tail=100"
     found.remove(of_the_entrance)  # this hub has none
+    found.remove(f"kubectl -n {SYSTEM} logs deploy/umbel-operator --previous")  # this operator has not restarted
     terminal = Terminal(tmp_path, running.node.name, {**os.environ, "KUBECONFIG": str(running.node.kubeconfig)})
     commands = sorted(found, key=lambda command: (" delete " in command or " restart " in command, command))
     assert commands[-1] == "kubectl delete pod JOB-server-0"
@@ -174,7 +175,8 @@ def test_uninstalled_with_everything(running: Installed) -> None:
     """Nothing is left but what was asked to stay: the model, the clients' state, and the silos' audit records."""
     running.install_hub("--set=crds.keep=false")
     running.helm("uninstall", HUB, "-n", SYSTEM)
-    assert not running.names("crd", "-l", "app.kubernetes.io/part-of=umbel")
+    # Helm does not wait for the API server, which removes a deleted definition in the background.
+    running.until(lambda: not running.names("crd", "-l", "app.kubernetes.io/part-of=umbel"), "no definition")
     _left(running, SYSTEM, set())
     _no_right_is_left(running)
     assert not running.items("ns", "-l", "umbel.dev/silo")

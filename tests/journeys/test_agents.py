@@ -269,16 +269,16 @@ def test_a_silo_with_an_old_copy_of_the_code_is_named(hub: HubWithAgents, tmp_pa
 
 @pytest.mark.timeout(1800)  # it waits for its image
 @pytest.mark.parametrize("place", [pytest.param("center", marks=pytest.mark.slurm), "server_room"])
-def test_a_silo_tries_an_analysis(
-    place: str, request: pytest.FixtureRequest, hub: HubWithAgents, tmp_path: Path
-) -> None:
+def test_a_silo_tries_an_analysis(place: str, request: pytest.FixtureRequest, hub: HubWithAgents) -> None:
     silo = request.getfixturevalue(place)
     manifest = Journey("analysis", "processes", "plain", "none").uninterrupted((*SILOS[:-1], silo))
     image = hub.image_for(manifest["spec"]["app"]) if silo == SERVER_ROOM else IMAGE
     datasets.write(hub.data, [silo])
-    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
-    hub.ask_agent(silo, "try", str(tmp_path / "job.yaml"), "--yes", f"--image={image}", f"--out={tmp_path}/alone.html")
-    assert "About 50 rows" in (tmp_path / "alone.html").read_text()
+    own_folder = hub.folder / silo  # the agent's user may write only there
+    (own_folder / "job.yaml").write_text(json.dumps(manifest))
+    options = ["--yes", f"--image={image}", f"--out={own_folder}/alone.html"]
+    hub.ask_agent(silo, "try", str(own_folder / "job.yaml"), *options)
+    assert "About 50 rows" in (own_folder / "alone.html").read_text()
     assert not list((hub.folder / silo / "state/trials").iterdir())
 
 
