@@ -15,7 +15,7 @@ import pandas as pd
 import pyreadstat
 import pytest
 from fuzz.harness import EDITS, Edit, capped, damage, harness
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from unit.tables import test_sheets as sheets
 
@@ -79,6 +79,8 @@ def test_the_undamaged_file_is_read(tmp_path: Path, suffix: str) -> None:
 @pytest.mark.parametrize("suffix", FORMATS)
 @harness
 @given(part=st.sampled_from([None, *range(7)]), edits=EDITS)
+@example(part=6, edits=[(2, None, b"\0")])  # xlsb: an empty record makes calamine panic
+@example(part=6, edits=[(20182, None, b"\xdc"), (86, None, b"\n")])  # dta: pyreadstat raises IndexError
 def test_damaged_files(tmp_path, suffix, part, edits) -> None:
     content = damage_file(make_valid_file(suffix), part, edits)
     with contextlib.suppress(TableError):

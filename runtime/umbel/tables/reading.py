@@ -34,3 +34,8 @@ def reading(path: Path) -> Iterator[None]:
     except DAMAGED as error:
         cause = getattr(error, "strerror", None) or f"the file is damaged, or is no table ({error})"
         raise TableError("TableUnreadable", f"{path}: {cause}") from None
+    except BaseException as error:
+        # A panic of calamine's Rust code is no Exception, and its class cannot be imported.
+        if type(error).__name__ != "PanicException":
+            raise
+        raise TableError("TableUnreadable", f"{path}: the file is damaged, or is no table ({error})") from None
