@@ -35,7 +35,7 @@ class Workbook:
         try:
             with path.open("rb") as file:
                 name, sheet = _sheet_of(_loader_of(file), wanted, settings)
-        except (ValueError, struct.error) as error:
+        except (ValueError, OverflowError, struct.error) as error:
             raise TableError("TableUnreadable", f"the file is damaged, or is no table ({error})") from None
         if not sheet.rows:
             raise TableError("TableUnreadable", f"the sheet {quoted(name)} is empty")
