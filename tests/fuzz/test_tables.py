@@ -81,6 +81,7 @@ def test_the_undamaged_file_is_read(tmp_path: Path, suffix: str) -> None:
 @given(part=st.sampled_from([None, *range(7)]), edits=EDITS)
 @example(part=6, edits=[(2, None, b"\0")])  # xlsb: an empty record makes calamine panic
 @example(part=6, edits=[(20182, None, b"\xdc"), (86, None, b"\n")])  # dta: pyreadstat raises IndexError
+@example(part=1, edits=[(3200, 0, b"\xff" * 4), (360, 8, b"\xbd\xe1\\["), (39283, None, b"\xb6*\xd4X")])  # TypeError
 @example(part=6, edits=[(2804, None, b"1e999")])  # xlsx: a cell whose place is beyond 64 bits
 def test_damaged_files(tmp_path, suffix, part, edits) -> None:
     content = damage_file(make_valid_file(suffix), part, edits)

@@ -161,6 +161,8 @@ def _read(path: Path, kind: str, **options: Any) -> Any:
         raise TableError("TableUnreadable", text) from None
     try:
         return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", **options)
-    except (pyreadstat.ReadstatError, pyreadstat.PyreadstatError, OverflowError, IndexError) as error:
+    except (OSError, MemoryError, UnicodeError):
+        raise  # `reading` has a remedy for each of these
+    except Exception as error:  # besides its own errors, the library fails on damaged files with Python's
         text = f"this {FORMATS[kind]} file cannot be read ({error}); export it again, or set `encoding`"
         raise TableError("TableUnreadable", text) from None
