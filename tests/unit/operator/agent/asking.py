@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -44,12 +45,17 @@ class AskingSilo:
         async with opening as place:
             queue, metrics = ApprovalQueue(place.approvals, Audit(self.log.append)), AgentMetrics("1")
             context = AgentContext(self.hub, place.backend, site, queue, metrics, place.privacy, place.record)  # type: ignore[arg-type]
+            loop, threads = asyncio.get_running_loop(), ThreadPoolExecutor()
+            loop.set_default_executor(threads)
             task = asyncio.create_task(Agent(context, AgentIdentity("silo", "me", "1"), RenewedToken(held)).run())
             try:
                 yield
             finally:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)
+                # Cancelling does not stop a write that runs in a thread. A real agent waits for it at its exit.
+                loop.set_default_executor(ThreadPoolExecutor())
+                await asyncio.to_thread(threads.shutdown)
                 held.close()
 
     async def command(self, *words: str) -> str:
