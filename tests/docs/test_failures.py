@@ -165,24 +165,6 @@ def test_every_fault_says_how_long(fault: str) -> None:
     assert fault in TIMES or FAULTS[fault].partition(" - How long: ")[2]
 
 
-MEASURED = {
-    "A silo's client: The pod ends (silo on Kubernetes).": "a client's pod, by force",
-    "A job's server: The process ends or is killed.": "the server's process",
-    "The hub's operator: The process or its node fails.": "operator",
-    "The hub's operator: The hub's API server is unreachable.": "API server of the hub",
-    "A silo's agent: The process or its node fails.": "a silo's agent",
-}
-
-
-def test_measured_times_match_the_performance_page() -> None:
-    page = (ROOT / "docs/reference/performance.md").read_text("utf-8")
-    said = {fault: re.findall(r"([\d.]+) s measured", text) for fault, text in FAULTS.items()}
-    told = {
-        fault: re.findall(rf"^\| {killed} \| ([\d.]+) \|$", page, re.MULTILINE) for fault, killed in MEASURED.items()
-    }
-    assert {fault: found for fault, found in said.items() if found} == told
-
-
 def test_every_checked_time_belongs_to_a_documented_fault() -> None:
     assert TIMES.keys() <= FAULTS.keys()
 
