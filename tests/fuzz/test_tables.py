@@ -20,6 +20,8 @@ from hypothesis import strategies as st
 from unit.tables import test_sheets as sheets
 
 from umbel.tables.errors import TableError
+from umbel.tables.overview import TableOverview
+from umbel.tables.settings import TableSettings
 from umbel.tables.table import Table
 
 TEXT = b'id;x;note\r\n1;5,0;"a;b"\r\n2;7;2020-01-31\r\n3;4;\r\n'
@@ -83,10 +85,13 @@ def test_the_undamaged_file_is_read(tmp_path: Path, suffix: str) -> None:
 @example(part=6, edits=[(20182, None, b"\xdc"), (86, None, b"\n")])  # dta: pyreadstat raises IndexError
 @example(part=1, edits=[(3200, 0, b"\xff" * 4), (360, 8, b"\xbd\xe1\\["), (39283, None, b"\xb6*\xd4X")])  # TypeError
 @example(part=6, edits=[(2804, None, b"1e999")])  # xlsx: a cell whose place is beyond 64 bits
+@example(part=None, edits=[(232, None, b"\0")])  # sav: a column without a name
 def test_damaged_files(tmp_path, suffix, part, edits) -> None:
     content = damage_file(make_valid_file(suffix), part, edits)
     with contextlib.suppress(TableError):
         assert all(isinstance(value, float) for value in read(tmp_path, suffix, content))
+    with contextlib.suppress(TableError):  # as `umbel table` does, which reads every column
+        assert TableOverview.of_file(tmp_path / f"table.{suffix}", TableSettings(), shown=3).rows >= 0
 
 
 # Offsets in an entry of a zip file's directory, by its specification.

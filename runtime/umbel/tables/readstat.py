@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
 import datetime
 import functools
+import mmap
 import re
 import struct
 from collections.abc import Iterator, Sequence
@@ -37,6 +39,10 @@ SAS_EPOCH = datetime.datetime(1960, 1, 1)
 # SAS has no February 29 in 4000 and 8000, so its count of days falls behind by one from each of these days on.
 SAS_SKIPPED_DAYS = (datetime.date(4000, 2, 29), datetime.date(8000, 2, 29))
 XPORT_RECORD = 80  # bytes
+XPORT_DATASET_HEADER = b"HEADER RECORD*******MEMB"  # the first record of each dataset
+XPORT_ROWS_HEADER = b"HEADER RECORD*******OBS"  # the record after which the rows begin
+# pyreadstat decodes with iconv, which lacks some of Python's spellings for these encodings.
+ICONV_NAMES = {"iso8859-1": "iso-8859-1", "utf-8": "utf-8", "utf-8-sig": "utf-8", "mac-roman": "macintosh"}
 CHUNK_CELLS = 1 << 20
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
 
@@ -51,11 +57,13 @@ class ReadstatFile:
     delimiter: str | None = None
 
     def __init__(self, path: Path, kind: str, wanted: Sequence[str], settings: TableSettings) -> None:
-        if kind == "xport" and path.stat().st_size % XPORT_RECORD:  # it does not state its number of rows
-            raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
         _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
+        if kind == "xport":
+            _check_transport_file(path, row_size=sum(about.variable_storage_width.values()))
         self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
         stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
+        if None in stored.values():
+            raise TableError("TableUnreadable", f"a column of this {FORMATS[kind]} file has no name; export it again")
         formats = {field: about.original_variable_types[field] or "" for field in stored.values()}
         self._values = functools.partial(_values, path, kind, formats, settings.encoding)
         self._labels = {name: about.variable_value_labels.get(field, {}) for name, field in stored.items()}
@@ -106,6 +114,23 @@ class ReadstatFile:
         return pa.record_batch(columns)
 
 
+def _check_transport_file(path: Path, row_size: int) -> None:
+    """Raises TableError unless the rows of one dataset, and their padding, fill a SAS transport file to its end.
+
+    The file does not state its number of rows. So pyreadstat reads whatever follows the first header as rows, also
+    another dataset, and it drops half a row at the end.
+    """
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        size = len(content)
+        first_row = content.find(XPORT_ROWS_HEADER) + XPORT_RECORD
+        if content.find(XPORT_DATASET_HEADER, first_row) >= 0:
+            raise TableError("TableAmbiguous", "this SAS transport file has several datasets; export only one of them")
+        after_last_row = content[size - (size - first_row) % max(1, row_size) :]
+    is_padding = len(after_last_row) < XPORT_RECORD and not after_last_row.strip(b" \0")
+    if size % XPORT_RECORD or not is_padding:
+        raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
+
+
 def _can_seek(path: Path, kind: str) -> bool:
     """Returns whether pyreadstat can jump to a row. If it cannot, reading in chunks takes quadratic time."""
     with path.open("rb") as file:
@@ -153,16 +178,19 @@ def _as_sas_shows(read: datetime.date) -> datetime.date:
     return read
 
 
-def _read(path: Path, kind: str, **options: Any) -> Any:
+def _read(path: Path, kind: str, *, encoding: str | None, **options: Any) -> Any:
     try:
         import pyreadstat  # an extra
     except ImportError:
         text = f"{FORMATS[kind]} files need the extra `readstat`; run pip install pyreadstat, or save the table as CSV"
         raise TableError("TableUnreadable", text) from None
+    if encoding:
+        encoding = ICONV_NAMES.get(codecs.lookup(encoding).name, encoding)
     try:
-        return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", **options)
+        return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", encoding=encoding, **options)
     except (OSError, MemoryError, UnicodeError):
         raise  # `reading` has a remedy for each of these
     except Exception as error:  # besides its own errors, the library fails on damaged files with Python's
-        text = f"this {FORMATS[kind]} file cannot be read ({error}); export it again, or set `encoding`"
-        raise TableError("TableUnreadable", text) from None
+        fault = f"this {FORMATS[kind]} file cannot be read ({error})"
+        remedy = "if it is damaged, copy or export it again; otherwise set `encoding` to a name like windows-1252"
+        raise TableError("TableUnreadable", f"{fault}; {remedy}") from None

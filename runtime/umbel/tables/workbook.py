@@ -67,7 +67,7 @@ class Workbook:
                 if place < self._width:
                     numbers = range(top + 1, min(bottom + 1, self._end))
                     columns.update(dict.fromkeys(numbers, sum(map(bool, self.header[place : places.stop]))))
-                    if len(places) == 1:
+                    if places.stop == place + 1:  # `len` overflows for the range of a damaged file
                         value = sheet.row(top, self._width)[place]
                         if value != "":
                             for number in numbers:

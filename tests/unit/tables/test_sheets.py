@@ -269,6 +269,12 @@ def test_the_merged_index_of_a_dataframe_costs_no_record(tmp_path):
     assert outcome(tmp_path / "t.xlsx") == [3, 9, 4, 8]
 
 
+def test_a_merged_range_beyond_the_last_column_of_any_sheet_changes_nothing(tmp_path):
+    merged = f'</sheetData><mergeCells><mergeCell ref="B2:{"Z" * 18}2"/></mergeCells>'
+    path = written(tmp_path / "t.xlsx", RECORDS | {(30, 16000): "far"})
+    assert outcome(edited(path, "</sheetData>", merged)) == [5, 7, 4]
+
+
 def test_a_merged_ods_record_with_an_empty_cell_counts_once(tmp_path):
     path = written(tmp_path / "t.ods", RECORDS | {(4, 0): "", (4, 1): 6, (6, 0): 5, (6, 1): 8})
     edited(path, '(?<=value="6")|(?=><text:p></text:p>)', ' table:number-rows-spanned="2"')

@@ -73,6 +73,34 @@ def test_sas_stata_and_spss(tmp_path, monkeypatch, name):
     assert "pip install pyreadstat" in caught.value.text
 
 
+@pytest.mark.parametrize("version", [5, 8])
+def test_a_transport_file_that_is_cut_off_within_a_row_is_refused(tmp_path, version):
+    """A row has 24 bytes, so the 101 rows fill 31 records of 80 bytes, of which the last has 56 bytes of padding."""
+    frame = pd.DataFrame({"a": np.arange(101) + 1.0, "b": 2.0, "c": 3.0})
+    pyreadstat.write_xport(frame, path := tmp_path / "t.xpt", file_format_version=version)
+    whole = path.read_bytes()
+    assert read(path, {"a": {}})["a"] == frame["a"].tolist()
+    for records_left in (29, 28, 2, 1):
+        path.write_bytes(whole[: -80 * (31 - records_left)])
+        with pytest.raises(TableError, match="is cut off"):
+            read(path, {"a": {}})
+
+
+@pytest.mark.parametrize("version", [5, 8])
+def test_a_transport_file_with_two_datasets_is_refused(tmp_path, version):
+    """PROC COPY writes a whole library: three records about it, and then each dataset with its own headers."""
+    pyreadstat.write_xport(pd.DataFrame({"a": [1.0, 2.0]}), path := tmp_path / "t.xpt", file_format_version=version)
+    path.write_bytes(path.read_bytes() + path.read_bytes()[3 * 80 :])
+    with pytest.raises(TableError, match="has several datasets"):
+        read(path, {"a": {}})
+
+
+@pytest.mark.parametrize("encoding", ["latin-1", "latin_1", "latin1", "iso-8859-1", "windows-1252", "cp1252"])
+def test_an_encoding_has_the_same_names_as_for_a_text_file(tmp_path, encoding):
+    pd.DataFrame({"town": ["Zürich", "Bern"]}).to_stata(path := tmp_path / "t.dta", version=114)  # in Latin-1
+    assert read(path, {"town": {"levels": ["Bern", "Zürich"]}}, encoding=encoding) == {"town": [1, 0]}
+
+
 def test_a_folder_of_parts_is_one_table_that_must_not_change(tmp_path):
     FRAME[:2].to_parquet(tmp_path / "part-0.parquet")
     FRAME.iloc[2:, ::-1].to_parquet(tmp_path / "part-1.parquet")
