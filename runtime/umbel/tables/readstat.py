@@ -39,10 +39,18 @@ SAS_EPOCH = datetime.datetime(1960, 1, 1)
 # SAS has no February 29 in 4000 and 8000, so its count of days falls behind by one from each of these days on.
 SAS_SKIPPED_DAYS = (datetime.date(4000, 2, 29), datetime.date(8000, 2, 29))
 XPORT_RECORD = 80  # bytes
+XPORT_PADDING = b" \0"  # blanks by the standard, and zeros from some other programs
 XPORT_DATASET_HEADER = b"HEADER RECORD*******MEMB"  # the first record of each dataset
 XPORT_ROWS_HEADER = b"HEADER RECORD*******OBS"  # the record after which the rows begin
-# pyreadstat decodes with iconv, which lacks some of Python's spellings for these encodings.
-ICONV_NAMES = {"iso8859-1": "iso-8859-1", "utf-8": "utf-8", "utf-8-sig": "utf-8", "mac-roman": "macintosh"}
+# pyreadstat decodes with iconv, whose names mostly are Python's with hyphens for underscores. These are the exceptions.
+ICONV_NAMES = {
+    "iso8859-1": "iso-8859-1",
+    "iso8859-7": "iso-8859-7",
+    "utf-8-sig": "utf-8",
+    "mac-roman": "macintosh",
+    "cp932": "cp932",
+    "shift_jisx0213": "shift_jisx0213",
+}
 CHUNK_CELLS = 1 << 20
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
 
@@ -59,7 +67,7 @@ class ReadstatFile:
     def __init__(self, path: Path, kind: str, wanted: Sequence[str], settings: TableSettings) -> None:
         _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
         if kind == "xport":
-            _check_transport_file(path, row_size=sum(about.variable_storage_width.values()))
+            _check_transport_file(path, row_size=sum(about.variable_storage_width[it] for it in about.column_names))
         self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
         stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
         if None in stored.values():
@@ -117,7 +125,7 @@ class ReadstatFile:
 def _check_transport_file(path: Path, row_size: int) -> None:
     """Raises TableError unless the rows of one dataset, and their padding, fill a SAS transport file to its end.
 
-    The file does not state its number of rows. So pyreadstat reads whatever follows the first header as rows, also
+    The file need not state its number of rows. So pyreadstat reads whatever follows the first header as rows, also
     another dataset, and it drops half a row at the end.
     """
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
@@ -126,8 +134,7 @@ def _check_transport_file(path: Path, row_size: int) -> None:
         if content.find(XPORT_DATASET_HEADER, first_row) >= 0:
             raise TableError("TableAmbiguous", "this SAS transport file has several datasets; export only one of them")
         after_last_row = content[size - (size - first_row) % max(1, row_size) :]
-    is_padding = len(after_last_row) < XPORT_RECORD and not after_last_row.strip(b" \0")
-    if size % XPORT_RECORD or not is_padding:
+    if size % XPORT_RECORD or after_last_row.strip(XPORT_PADDING):
         raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
 
 
@@ -185,7 +192,7 @@ def _read(path: Path, kind: str, *, encoding: str | None, **options: Any) -> Any
         text = f"{FORMATS[kind]} files need the extra `readstat`; run pip install pyreadstat, or save the table as CSV"
         raise TableError("TableUnreadable", text) from None
     if encoding:
-        encoding = ICONV_NAMES.get(codecs.lookup(encoding).name, encoding)
+        encoding = ICONV_NAMES.get(codecs.lookup(encoding).name, encoding.replace("_", "-"))
     try:
         return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", encoding=encoding, **options)
     except (OSError, MemoryError, UnicodeError):

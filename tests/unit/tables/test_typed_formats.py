@@ -95,8 +95,8 @@ def test_a_transport_file_with_two_datasets_is_refused(tmp_path, version):
         read(path, {"a": {}})
 
 
-@pytest.mark.parametrize("encoding", ["latin-1", "latin_1", "latin1", "iso-8859-1", "windows-1252", "cp1252"])
-def test_an_encoding_has_the_same_names_as_for_a_text_file(tmp_path, encoding):
+@pytest.mark.parametrize("encoding", ["latin-1", "latin_1", "latin1", "iso-8859-1", "windows_1252", "iso8859_15"])
+def test_an_encoding_may_be_spelled_as_in_python(tmp_path, encoding):
     pd.DataFrame({"town": ["Zürich", "Bern"]}).to_stata(path := tmp_path / "t.dta", version=114)  # in Latin-1
     assert read(path, {"town": {"levels": ["Bern", "Zürich"]}}, encoding=encoding) == {"town": [1, 0]}
 
