@@ -5,7 +5,6 @@ from __future__ import annotations
 import codecs
 import datetime
 import functools
-import mmap
 import re
 import struct
 from collections.abc import Iterator, Sequence
@@ -128,12 +127,17 @@ def _check_transport_file(path: Path, row_size: int) -> None:
     The file need not state its number of rows. So pyreadstat reads whatever follows the first header as rows, also
     another dataset, and it drops half a row at the end.
     """
-    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        size = len(content)
-        first_row = content.find(XPORT_ROWS_HEADER) + XPORT_RECORD
-        if content.find(XPORT_DATASET_HEADER, first_row) >= 0:
+    size = path.stat().st_size
+    with path.open("rb") as file:
+        for record in iter(lambda: file.read(XPORT_RECORD), b""):
+            if record.startswith(XPORT_ROWS_HEADER):
+                break
+        first_row = file.tell()
+        # A piece has whole records, so no header is split between two pieces.
+        if any(XPORT_DATASET_HEADER in piece for piece in iter(lambda: file.read(10_000 * XPORT_RECORD), b"")):
             raise TableError("TableAmbiguous", "this SAS transport file has several datasets; export only one of them")
-        after_last_row = content[size - (size - first_row) % max(1, row_size) :]
+        file.seek(size - (size - first_row) % max(1, row_size))
+        after_last_row = file.read()
     if size % XPORT_RECORD or after_last_row.strip(XPORT_PADDING):
         raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
 
