@@ -38,7 +38,7 @@ SAS_EPOCH = datetime.datetime(1960, 1, 1)
 # SAS has no February 29 in 4000 and 8000, so its count of days falls behind by one from each of these days on.
 SAS_SKIPPED_DAYS = (datetime.date(4000, 2, 29), datetime.date(8000, 2, 29))
 XPORT_RECORD = 80  # bytes
-XPORT_PADDING = b" \0"  # blanks by the standard, and zeros from some other programs
+XPORT_PADDING = b" \0"  # the format asks for blanks, but zeros after the last row are no sign of a cut either
 XPORT_DATASET_HEADER = b"HEADER RECORD*******MEMB"  # the first record of each dataset
 XPORT_ROWS_HEADER = b"HEADER RECORD*******OBS"  # the record after which the rows begin
 # pyreadstat decodes with iconv, whose names mostly are Python's with hyphens for underscores. These are the exceptions.
@@ -136,6 +136,7 @@ def _check_transport_file(path: Path, row_size: int) -> None:
         # A piece has whole records, so no header is split between two pieces.
         if any(XPORT_DATASET_HEADER in piece for piece in iter(lambda: file.read(10_000 * XPORT_RECORD), b"")):
             raise TableError("TableAmbiguous", "this SAS transport file has several datasets; export only one of them")
+        # All rows have one size, so the remainder is what follows the last whole row.
         file.seek(size - (size - first_row) % max(1, row_size))
         after_last_row = file.read()
     if size % XPORT_RECORD or after_last_row.strip(XPORT_PADDING):
