@@ -7,13 +7,16 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 
 import yaml
 
+from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.approvals import recording
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.backends.base import Backend
+from umbel_operator.agent.backends.container.engine import EngineError, ask_abilities
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.backends.selection import local_backend
 from umbel_operator.agent.confinement import probe_result
@@ -21,19 +24,107 @@ from umbel_operator.agent.decisions import reconcile
 from umbel_operator.agent.decisions.joining import JoinError
 from umbel_operator.agent.join.hub_access import noted_hub_file
 from umbel_operator.agent.outlet import outlet_process
+from umbel_operator.agent.settings.engines import kind_of
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.storage.approvals import as_owner
 from umbel_operator.agent.storage.audit_record import AuditRecord
+from umbel_operator.agent.storage.directory import TRIALS, DirectoryError
 from umbel_operator.agent.storage.in_folder import FolderStorage
 from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.storage.silo_storage import SiloStorage
 from umbel_operator.agent.trials.folders import remove_abandoned
 from umbel_operator.agent.trials.on_demand import remove_abandoned_snapshots
+from umbel_operator.agent.upkeep.installed_service import remove_service, service_files
+from umbel_operator.agent.upkeep.service_managers import ServiceError
+from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.federatedclient import CLIENT, SILO
 from umbel_operator.agent.values.unrecorded import SiloDecision, decisions_text
+from umbel_operator.helm_release import reason_to_stay
 from umbel_operator.scaling import scale_down
 
 LOOK_SECONDS = 1.0
 UNINSTALLED = "the agent was uninstalled"
+
+
+@dataclass(frozen=True, slots=True)
+class UninstallOrder:
+    """What an administrator asks for.
+
+    Attributes:
+        deadline: The monotonic time until which to wait for the clients' end.
+        say: Prints a result.
+        remark: Prints what happens on the way.
+        deployment: In a cluster, the agent's Deployment.
+        pods: In a cluster, the labels of the agent's pod.
+        release: If given, nothing is done unless Helm is uninstalling this release.
+    """
+
+    deadline: float
+    say: Callable[[str], None]
+    remark: Callable[[str], None]
+    deployment: str
+    pods: str
+    release: str
+
+
+async def uninstall_from_cluster(storage: NamespaceStorage, order: UninstallOrder) -> None:
+    """Stops the agent, and removes its clients and its approvals. Raises CliError or ApiError."""
+    reason = await reason_to_stay(storage.api, storage.namespace, order.release)
+    if reason:
+        order.say(reason)
+        return
+    fault = "" if order.release else await place_fault(storage, order.deployment)
+    if fault:
+        raise CliError(f"nothing was deleted: {fault}")
+    try:
+        await stop_agent(storage.api, storage.namespace, order.deployment, order.pods, order.deadline)
+        order.say("the agent has stopped")
+        await record_decisions(storage)  # so that a denial comes before its client's end
+        await remove_clients(storage, order.deadline, order.say)
+        await forget(storage, order.say)
+    except (TimeoutError, BackendError) as error:
+        raise CliError(str(error)) from None
+
+
+async def uninstall_from_machine(storage: FolderStorage, site: SiteFile, order: UninstallOrder) -> None:
+    """Removes the agent's service, its approvals and its clients, and says what stays. Raises CliError."""
+    directory = storage.directory
+    silo = site.silo
+    is_used = any((directory.path / name).is_dir() for name in ("clients", TRIALS))
+    if not (is_used or service_files(silo, directory.path)):
+        raise CliError(f"--state-dir {storage.folder}: no agent has run there; name the agent's state directory")
+    if directory.path.exists() and directory.path.stat().st_uid != os.geteuid() and not _shares_clients(site):
+        remedy = f"run this command as that user, as after `sudo -iu '#{directory.path.stat().st_uid}'`"
+        raise CliError(f"{directory.path}: belongs to another user, whose clients you cannot see; {remedy}")
+    try:
+        for message in remove_service(silo, directory.path):
+            order.remark(message)
+        with as_owner(directory.path):
+            directory.hold()
+        # The approvals go first, so that nothing starts again even if this command is interrupted.
+        await forget_approvals(storage, order.say)
+        await remove_local_clients(storage, site, order.deadline, order.say)
+        remains = describe_remains(storage, site)
+        order.say("\n  ".join(["all approvals are removed. These stay:", *remains]))
+    except DirectoryError:
+        fault = f"{storage.folder}: its agent runs, and would start its clients again"
+        raise CliError(f"{fault}; stop it first. The clients and approvals are still there") from None
+    except (BackendError, EngineError, ServiceError, OSError) as error:
+        raise CliError(str(error)) from None
+    finally:
+        directory.close()
+
+
+def _shares_clients(site: SiteFile) -> bool:
+    """Whether another user, such as root, sees the agent's clients. Otherwise they would count as ended. Docker has one
+    daemon for everyone, but each user has a podman, an Apptainer and a queue of their own. Raises CliError."""
+    if site.container is None:
+        return site.slurm is None
+    try:
+        # podman may be installed under Docker's name, so the engine itself is asked.
+        return kind_of(site.container.program) == "docker" and ask_abilities(site.container.program).kind == "docker"
+    except EngineError as error:
+        raise CliError(str(error)) from None
 
 
 async def place_fault(storage: NamespaceStorage, deployment: str) -> str:

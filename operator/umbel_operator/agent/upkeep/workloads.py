@@ -25,6 +25,7 @@ from umbel_operator.agent.trials.on_slurm import run_on_slurm
 from umbel_operator.agent.trials.trial import Trial
 from umbel_operator.agent.upkeep import stopping
 from umbel_operator.agent.upkeep.confinement import latest_result
+from umbel_operator.agent.upkeep.uninstall import UninstallOrder, uninstall_from_cluster, uninstall_from_machine
 from umbel_operator.agent.values.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.values.request import ApprovalRequest
 
@@ -50,6 +51,10 @@ class Workloads(Protocol):
 
     async def latest_confinement(self, request: ApprovalRequest, *, exists: bool) -> str:
         """Returns what the probe has last seen of the request's dataset, or "". ``exists``: whether its job does."""
+        ...
+
+    async def uninstall(self, order: UninstallOrder) -> None:
+        """Stops the agent, and removes its clients and all approvals. Raises CliError."""
         ...
 
 
@@ -88,6 +93,9 @@ class MachineWorkloads:
     async def latest_confinement(self, request: ApprovalRequest, *, exists: bool) -> str:
         result = latest_result(self.site, self.storage.folder, request.dataset)
         return result.table() if result else ""
+
+    async def uninstall(self, order: UninstallOrder) -> None:
+        await uninstall_from_machine(self.storage, self.site, order)
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,3 +143,6 @@ class ClusterWorkloads:
         pods = await self.storage.api.list(kube.POD, self.storage.namespace, selector=selector)
         ends = (probe_end(pod.get("status") or {}) for pod in pods)
         return max((f"{end.get('finishedAt')}: {end['message']}" for end in ends if "message" in end), default="")
+
+    async def uninstall(self, order: UninstallOrder) -> None:
+        await uninstall_from_cluster(self.storage, order)

@@ -81,7 +81,8 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @dataclass(frozen=True, slots=True)
 class AgentState:
     """The place that `silo_options` name, and the site file that was read for it. ``found``: the site file is
-    that of an agent that was found, and was not given with --site."""
+    that of an agent that was found, and was not given with --site. ``as_pod``: the login to the cluster is the pod's
+    service account. ``hub_secret``: the Secret with the agent's access to the hub."""
 
     site: SiteFile
     backend: BackendName
@@ -90,6 +91,8 @@ class AgentState:
     namespace: str
     context: str | None = None
     found: bool = False
+    as_pod: bool = False
+    hub_secret: str = ""
 
     @classmethod
     def of(
@@ -122,7 +125,7 @@ class AgentState:
 
     def connect(self) -> kube.Kube:
         """Returns a connection to the silo's cluster. Raises AccessError."""
-        return _connect(self.kubeconfig, self.context)
+        return kube.Kube.in_cluster() if self.as_pod else _connect(self.kubeconfig, self.context)
 
     @property
     def folder(self) -> Path:
@@ -139,7 +142,12 @@ class AgentState:
     def _run(self, work: Callable[[FolderStorage | NamespaceStorage], Awaitable[Result]]) -> Result:
         async def with_storage() -> Result:
             async with open_storage(
-                self.backend, self.site, state_dir=self.state_dir, connect=self.connect, namespace=self.namespace
+                self.backend,
+                self.site,
+                state_dir=self.state_dir,
+                connect=self.connect,
+                namespace=self.namespace,
+                hub_secret=self.hub_secret,
             ) as storage:
                 return await work(storage)
 

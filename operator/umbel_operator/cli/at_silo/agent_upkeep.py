@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -13,20 +14,11 @@ import click
 
 from umbel.errors import CliError
 from umbel_operator import kube
-from umbel_operator.agent.backends.container.engine import EngineError, ask_abilities
-from umbel_operator.agent.settings.engines import kind_of
-from umbel_operator.agent.settings.site import BackendName, SiteFile, load
-from umbel_operator.agent.storage.approvals import as_owner
-from umbel_operator.agent.storage.directory import TRIALS, DirectoryError
-from umbel_operator.agent.storage.in_folder import FolderStorage
-from umbel_operator.agent.storage.in_namespace import NamespaceStorage
-from umbel_operator.agent.upkeep import uninstall
-from umbel_operator.agent.upkeep.installed_service import remove_service, service_files
-from umbel_operator.agent.upkeep.service_managers import ServiceError
+from umbel_operator.agent.settings.site import BackendName, load
+from umbel_operator.agent.upkeep.uninstall import UninstallOrder
 from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.cli.at_silo.agent_state import BACKEND, SITE, STATE_DIR, AgentState, find_agent
 from umbel_operator.cli.options import CONTEXT
-from umbel_operator.helm_release import reason_to_stay
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
 
 Result = TypeVar("Result")
@@ -86,74 +78,15 @@ def uninstall_command(
         of_clusters = {"--deployment": deployment, "--pods": pods, "--hub-secret": hub_secret, "--release": release}
         for option in (option for option, value in of_clusters.items() if value):
             raise CliError(f"{option}: does not apply to the backend {state.backend}; leave it out")
-        asyncio.run(_uninstall_from_machine(state, time.monotonic() + timeout))
-        return
-    if site_file is not None:
-        site = load(site_file)
+    elif site_file is not None:  # as in the chart's hook
+        as_pod = not (kubeconfig or context)
+        state = AgentState(load(site_file), "kubernetes", None, kubeconfig, namespace, context, as_pod=as_pod)
     else:
         found = find_agent("kubernetes", None, kubeconfig, namespace, context)
-        site = found.site
-        namespace = found.namespace
-    end = time.monotonic() + timeout
-
-    async def work(silo: kube.Kube) -> None:
-        here = namespace or silo.access.namespace
-        storage = NamespaceStorage(silo, here, site, hub_secret)
-        reason = await reason_to_stay(silo, here, release)
-        if reason:
-            click.echo(reason)
-            return
-        fault = "" if release else await uninstall.place_fault(storage, deployment)
-        if fault:
-            raise CliError(f"nothing was deleted: {fault}")
-        await uninstall.stop_agent(silo, here, deployment, pods, end)
-        click.echo("the agent has stopped")
-        await uninstall.record_decisions(storage)  # so that a denial comes before its client's end
-        await uninstall.remove_clients(storage, end, click.echo)
-        await uninstall.forget(storage, click.echo)
-
-    with_cluster(kubeconfig, context, work, as_kubectl=site_file is None)
-
-
-async def _uninstall_from_machine(state: AgentState, end: float) -> None:
-    storage = FolderStorage(state.folder)
-    directory = storage.directory
-    silo = state.site.silo
-    is_used = any((directory.path / name).is_dir() for name in ("clients", TRIALS))
-    if not (is_used or service_files(silo, directory.path)):
-        raise CliError(f"--state-dir {state.folder}: no agent has run there; name the agent's state directory")
-    if directory.path.exists() and directory.path.stat().st_uid != os.geteuid() and not _shares_clients(state.site):
-        remedy = f"run this command as that user, as after `sudo -iu '#{directory.path.stat().st_uid}'`"
-        raise CliError(f"{directory.path}: belongs to another user, whose clients you cannot see; {remedy}")
-    try:
-        for message in remove_service(silo, directory.path):
-            click.echo(message, err=True)
-        with as_owner(directory.path):
-            directory.hold()
-        # The approvals go first, so that nothing starts again even if this command is interrupted.
-        await uninstall.forget_approvals(storage, click.echo)
-        await uninstall.remove_local_clients(storage, state.site, end, click.echo)
-        remains = uninstall.describe_remains(storage, state.site)
-        click.echo("\n  ".join(["all approvals are removed. These stay:", *remains]))
-    except DirectoryError:
-        fault = f"{state.folder}: its agent runs, and would start its clients again"
-        raise CliError(f"{fault}; stop it first. The clients and approvals are still there") from None
-    except (BackendError, EngineError, ServiceError, OSError) as error:
-        raise CliError(str(error)) from None
-    finally:
-        directory.close()
-
-
-def _shares_clients(site: SiteFile) -> bool:
-    """Whether another user, such as root, sees the agent's clients. Otherwise they would count as ended. Docker has one
-    daemon for everyone, but each user has a podman, an Apptainer and a queue of their own. Raises CliError."""
-    if site.container is None:
-        return site.slurm is None
-    try:
-        # podman may be installed under Docker's name, so the engine itself is asked.
-        return kind_of(site.container.program) == "docker" and ask_abilities(site.container.program).kind == "docker"
-    except EngineError as error:
-        raise CliError(str(error)) from None
+        state = AgentState(found.site, "kubernetes", None, kubeconfig, found.namespace, context)
+    deadline = time.monotonic() + timeout
+    order = UninstallOrder(deadline, click.echo, partial(click.echo, err=True), deployment, pods, release)
+    replace(state, hub_secret=hub_secret).act(lambda workloads: workloads.uninstall(order))
 
 
 def with_cluster(

@@ -229,7 +229,7 @@ def test_uninstall_finds_only_an_agent_in_a_cluster(
     async def stay(_: object, namespace: str, __: str) -> str:
         return f"stays in {namespace}"
 
-    monkeypatch.setattr("umbel_operator.cli.at_silo.agent_upkeep.reason_to_stay", stay)
+    monkeypatch.setattr("umbel_operator.agent.upkeep.uninstall.reason_to_stay", stay)
     command = ("agent", "uninstall", "--deployment", "agent", "--pods", "app=agent")
     ran(tmp_path, "north")
     assert "the cluster has no agent" in umbel(*command, fails=True)
