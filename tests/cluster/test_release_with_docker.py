@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -13,11 +14,15 @@ from pathlib import Path
 
 import engines
 import pytest
-from umbel_cluster import base, charts, images, pip
+from clusters import running
+from ordinary_user import ACCOUNT, ordinary_user
+from umbel_cluster import base, images, pip
+from umbel_cluster.cluster import Cluster
 from umbel_cluster.ports import free_port
 from umbel_cluster.tools import CHECKOUT, ClusterError, built
-from umbel_demo import federation, publishing
+from umbel_demo import publishing
 from umbel_demo.target import Registry
+from umbel_demo.workspace import read_kubeconfig
 
 from umbel.cli.main import run
 from umbel.job import load
@@ -34,13 +39,16 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def host(folder: Path) -> Iterator[str]:
-    """A registry with a release below /fl. Meanwhile `docker` is that of the tests."""
-    with (
-        engines.registry(folder) as registry,
-        engines.engine("docker", folder / "docker"),
-        pytest.MonkeyPatch.context() as patch,
-    ):
+def node() -> Iterator[Cluster]:
+    with running("released") as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def host(folder: Path, node: Cluster) -> Iterator[str]:
+    """The node's registry, with a release below /fl. Meanwhile `docker` is that of the tests."""
+    registry = engines.Registry(node.registry, folder)
+    with engines.engine("docker", folder / "docker"), pytest.MonkeyPatch.context() as patch:
         debian = registry.push(base.archive(), "debian")
         patch.setenv("PATH", os.pathsep.join([str(folder / "docker"), str(built("helm")), os.environ["PATH"]]))
         # Docker mounts no volumes into a build, so the base gets this machine's settings of pip.
@@ -83,14 +91,31 @@ def test_the_wheel_builds_on_the_published_base_unless_the_site_may_have_one(
     assert (done.returncode, done.stdout) == (2, f"base image: {silent}/fl/umbel-client:{images.VERSION}\n")
 
 
-def test_the_demo_takes_its_images_and_charts_from_the_release(host: str) -> None:
-    registry = Registry(f"{host}/mine", plain_http=True, release=f"{host}/fl")
-    made = publishing.on_release(registry)
-    subprocess.run(["docker", "run", "--rm", made["training"], "cat", "/app/train.py", "/app/sample.csv"], check=True)
-    rendered = charts.helm("template", *registry.locate_chart(charts.HUB))
-    assert set(re.findall(r'^ +image: "?([^"\s]+)', rendered, re.MULTILINE)) == {made["control"]}
-    (analysis,) = re.findall(r'--analysis-image=([^"@\s]+)@', rendered)
-    assert f"{analysis}@*" in federation.site_file(registry, "silo-1", "species\n")["policy"]["images"]
+def test_an_ordinary_user_runs_the_demo_from_the_release(
+    host: str, folder: Path, node: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    home = tmp_path_factory.mktemp("h")
+    for name in ("Makefile", "hack", ".venv"):
+        (home / name).symlink_to(CHECKOUT / name)
+    (home / "bin").mkdir()
+    for program in (built("helm") / "helm", built("kubernetes") / "kubectl"):
+        shutil.copy(program, home / "bin")
+    (home / "kubeconfig").write_text(read_kubeconfig(node.kubeconfig))
+    # The user may talk to Docker, as a member of its group would.
+    folder.chmod(0o711)
+    os.chown(folder / "docker/docker.sock", ACCOUNT.pw_uid, -1)
+    variables = [f"PATH={home}/bin:/usr/bin:/bin", f"DOCKER_HOST=unix://{folder}/docker/docker.sock"]
+    with ordinary_user(home) as user:
+        make = [*user.prefix, *variables, "make", "-C", str(home), "-o", ".venv/.test"]
+        make += ["KUBECONFIG=kubeconfig", f"RELEASE={host}/fl"]
+        printed = subprocess.check_output([*make, "demo", f"REGISTRY={host}/mine", "PLAIN_HTTP=1"], text=True)
+        assert len(re.findall(r"^demo-\w+ +Complete", printed, re.MULTILINE)) == 2
+        in_use = node.kubectl("get", "pods", "-n", "umbel-system", "-o", "jsonpath={..spec.containers[*].image}")
+        assert set(in_use.split()) == {f"{host}/fl/umbel-control:{images.VERSION}"}
+        assert "removed" in subprocess.check_output([*make, "demo-down"], text=True)
+    shutil.rmtree(home / "bin")
 
+
+def test_the_demo_refuses_a_place_without_a_release(host: str) -> None:
     with pytest.raises(ClusterError, match=f"RELEASE={host}/nothing: it has no {host}/nothing/umbel-client"):
         publishing.on_release(Registry(f"{host}/mine", plain_http=True, release=f"{host}/nothing"))
