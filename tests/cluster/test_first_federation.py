@@ -1,4 +1,4 @@
-"""The ten commands of the page "Your first federation", typed as they stand there.
+"""The ten commands of the page "Your first federation", typed as they stand there, and then the author's first edit.
 
 The hub is a real node with what `make release` has published, and has only an IP address. The test assigns that to the
 load balancer, as a cloud would. Each hospital is an ordinary user with rootless podman and systemd, in a network
@@ -135,6 +135,8 @@ def hospital(home: Path, release: Registry, network: str, rows: Path, install: s
     """Yields the terminal of a hospital's administrator, who has typed the command ``install``."""
     shutil.copytree(release.folder / "dist", home / "wheels")
     shutil.copy(ROOT / ".venv/bin/uv", home)
+    (trusted := home / ".config/containers/certs.d" / release.host).mkdir(parents=True)
+    shutil.copy(release.folder / "trusted/crt", trusted / "ca.crt")
     with engines.rootless_podman(home) as (_, user), release.served_by(["nsenter", network], home.name):
         for folder in ("/run", "/srv"):
             subprocess.run([*user.as_root, "mount", "--types=tmpfs", "--options=mode=755", "tmpfs", folder], check=True)
@@ -219,3 +221,31 @@ def test_ten_commands_give_the_model_of_umbel_run(
     weight = load_file(run / "model.safetensors")["weight"]
     assert list(np.sign(weight)) == [1, -1, 1]
     assert weight.tobytes() == load_file(by_umbel_run(study, rows))["weight"].tobytes()
+    check_that_an_edit_is_reviewed(node, release, hub, terminals)
+
+
+def check_that_an_edit_is_reviewed(
+    node: Cluster, release: Registry, hub: Terminal, hospitals: Sequence[Terminal]
+) -> None:
+    """The author changes one line. Each hospital hears of it by the manual's line for cron, reads it, and approves."""
+
+    def count_pushed_bytes() -> int:
+        return sum(blob.stat().st_size for blob in (release.folder / "blobs").rglob("data"))
+
+    def is_replaced() -> bool:
+        return (node.client.find(JOB) or first)["metadata"]["uid"] != first["metadata"]["uid"]
+
+    first, pushed = node.client.find(JOB), count_pushed_bytes()
+    (mail,) = re.findall(r"^\*/10 \* \* \* \* (.*)", (ROOT / "docs/silo/approve.md").read_text("utf-8"), re.MULTILINE)
+    assert hospitals[0].type(f"{mail} 2>&1") == ""
+    (hub.folder / "study/train.py").write_text(SCRIPT.replace("0.3", "0.2"))
+    with hub.meanwhile("umbel submit study --out runs/edited") as author:
+        wait_for(lambda: is_replaced() or author.poll() is not None, "the edited job", PATIENCE)
+        for terminal in hospitals:
+            wait_for(lambda: author.poll() is not None or "study" in terminal.type(mail), "the mail", PATIENCE)  # noqa: B023
+            shown = terminal.type("umbel agent diff study")
+            assert re.findall(r"^([-+]) .* -= (\S+)", shown, re.MULTILINE) == [("-", "0.3"), ("+", "0.2")], shown
+            terminal.type("umbel agent approve study")
+    assert count_pushed_bytes() - pushed < 1e6
+    models = (hub.folder / "runs").glob("*/model.safetensors")
+    assert len({load_file(model)["weight"].tobytes() for model in models}) == 2
