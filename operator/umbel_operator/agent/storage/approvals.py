@@ -18,6 +18,7 @@ from typing import Protocol
 
 from umbel.common.files import stamp, write_private
 from umbel_operator import kube, names
+from umbel_operator.agent.storage.reserve import DiskReserve
 from umbel_operator.agent.values.federatedclient import SILO
 from umbel_operator.names import AGENT_MANAGER
 
@@ -29,6 +30,7 @@ DOCUMENTS = (REQUESTS, ANSWERS, SERIES)
 UNRECORDED = "unrecorded.jsonl"
 RECEIPTS = "written.txt"
 APPROVED_IMAGES = "reviewed.json"
+OF_ADMINISTRATOR = (ANSWERS, SERIES, UNRECORDED)  # these are written even if the disk is full
 LOOK_SECONDS = 1.0
 ADMINISTRATOR = "umbel-administrator"
 
@@ -79,6 +81,7 @@ class FolderStore:
 
     def __init__(self, state: Path) -> None:
         self._folder = state.expanduser() / "approvals"
+        self._reserve = DiskReserve(state.expanduser())
 
     async def read(self) -> Documents:
         return Documents(*(self._text(name) for name in (*DOCUMENTS, UNRECORDED, RECEIPTS, APPROVED_IMAGES)))
@@ -87,6 +90,7 @@ class FolderStore:
         self._write_if_changed(APPROVED_IMAGES, approved_images)
         self._write(REQUESTS, text)
         self._write_if_changed(RECEIPTS, receipts)
+        self._refill_reserve()
 
     async def write_answers(self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged) -> bool:
         with self._locked():
@@ -101,6 +105,7 @@ class FolderStore:
             except OSError:
                 self._write_if_changed(UNRECORDED, decisions)
                 raise
+            self._refill_reserve()
         return True
 
     async def changes(self) -> AsyncIterator[None]:
@@ -121,6 +126,12 @@ class FolderStore:
                     self._write_if_changed(UNRECORDED, unrecorded)
             else:
                 (self._folder / UNRECORDED).unlink(missing_ok=True)
+            self._reserve.remove()
+
+    def _refill_reserve(self) -> None:
+        longest = max(len(self._text(name)) for name in OF_ADMINISTRATOR)
+        with as_owner(self._folder.parent):
+            self._reserve.refill(longest)
 
     def _write_if_changed(self, name: str, text: str) -> None:
         if self._text(name) != text:
@@ -129,7 +140,12 @@ class FolderStore:
     def _write(self, name: str, text: str) -> None:
         with as_owner(self._folder.parent):
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_private(self._folder / name, text.encode())
+            try:
+                write_private(self._folder / name, text.encode())
+            except OSError as error:
+                if name not in OF_ADMINISTRATOR:
+                    raise
+                self._reserve.write_after(error, self._folder / name, text)
 
     def _text(self, name: str) -> str:
         try:

@@ -4,6 +4,7 @@
   agent.lock
   relay.port        and outlet.token, outlet.lock, outlet.log: if the clients connect through the outlet
   privacy/          the agent's signing key, and the ledgers
+  reserve/          disk space for a denial, see `reserve`
   trials/           the folders of trials that run
   alone/            the metrics of whole trials
   clients/<client>-<job's uid>/

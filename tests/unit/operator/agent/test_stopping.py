@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -84,6 +85,34 @@ def test_deny_fails_while_an_agent_hangs_and_stops_the_client_without_one(state_
     umbel("agent", "deny", "digits")
     assert not launcher.observe(folder, "t").alive
     assert not list((folder / "tls").iterdir())
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    """A file system of its own for the state directory."""
+    disk = tmp_path / "umbel"
+    disk.mkdir()
+    subprocess.run(["mount", "--types=tmpfs", "--options=size=2m", "tmpfs", disk], check=True)
+    yield disk
+    subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+@pytest.mark.system
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a file system")
+def test_a_denial_takes_effect_on_a_disk_that_stays_full(small_disk: Path, folder: Path) -> None:
+    """Another program takes each block that becomes free."""
+    filler = small_disk / "filler"
+    with subprocess.Popen(["sh", "-c", 'while :; do printf %4096s; done >"$0" 2>/dev/null', filler]) as filling:
+        try:
+            wait_for(lambda: not shutil.disk_usage(small_disk).free, "a full disk")
+            umbel("agent", "deny", "digits")
+        finally:
+            filling.kill()
+    assert not launcher.observe(folder, "t").alive
+    assert "Denied" in umbel("agent", "pending", "--all")
+    filler.unlink()
+    umbel("agent", "uninstall")
+    assert "denied by" in umbel("agent", "audit")
 
 
 def test_another_user_does_not_act_on_the_agents_files(

@@ -8,6 +8,7 @@ from pathlib import Path
 from umbel_operator import logs
 from umbel_operator.agent.snapshots import on_disk
 from umbel_operator.agent.storage import directory
+from umbel_operator.agent.storage.reserve import DiskReserve
 from umbel_operator.agent.values import identity
 from umbel_operator.agent.values.client_records import ClientStart, Owner
 from umbel_operator.agent.values.managed_client import PRIVACY
@@ -110,9 +111,16 @@ def record_start(folder: Path, start: ClientStart | None) -> None:
     if start is None:
         directory.remove(folder, (directory.ATTEMPT,))
         return
-    directory.write(folder / directory.ATTEMPT, start.text())
-    if wanted:
-        directory.write(folder / directory.TOKEN, start.token)
+    try:
+        directory.write(folder / directory.ATTEMPT, start.text())
+        if wanted:
+            directory.write(folder / directory.TOKEN, start.token)
+    except OSError as error:
+        if start.stopping is None:
+            raise
+        # The signal follows this record, so a full disk would keep the client running. It has its token already.
+        state_directory = folder.parents[1]
+        DiskReserve(state_directory).write_after(error, folder / directory.ATTEMPT, start.text())
 
 
 def carry_out(action: object) -> bool:
