@@ -53,9 +53,13 @@ def test_from_a_new_hub_to_a_silo_that_has_joined(
     hub.entrance = f"wss://{host}:{port}"
     cleanup.callback(hub.stop)
     hub.start(0, "--entrance", f"https://{host}:{port}", "--entrance-join", inner)
+    until(
+        lambda: api.client.find("/apis/coordination.k8s.io/v1/namespaces/umbel-system/leases/umbel-operator"), "a beat"
+    )
 
     code, lines = check(api.kubeconfig)
-    assert code == 1
+    assert code == 0, "0.7.0 has passed such a hub"
+    assert all(lines[subject].startswith("warning: ") for subject in (STORAGE, ENTRANCE))
     assert "install a provisioner" in lines[STORAGE]
     assert f"{host}:{port} is not reached" in lines[ENTRANCE]
     assert "has no address yet" in lines[ENTRANCE]
@@ -70,9 +74,6 @@ def test_from_a_new_hub_to_a_silo_that_has_joined(
     api.kubectl(*lines[STORAGE].partition("run: kubectl ")[2].replace("NAME", "fast").split())
 
     cleanup.enter_context(entrance(api, tmp_path, inner, port, host))
-    until(
-        lambda: api.client.find("/apis/coordination.k8s.io/v1/namespaces/umbel-system/leases/umbel-operator"), "a beat"
-    )
     code, lines = check(api.kubeconfig)
     assert (code, set(lines.values()), len(lines)) == (0, {"good"}, 6)
     _, lines = check(api.kubeconfig_for("umbel-system", "default"))

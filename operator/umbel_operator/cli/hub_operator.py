@@ -212,7 +212,8 @@ def check_command(kubeconfig: Path | None, context: str | None, namespace: str) 
     """Check that the hub can run a job.
 
     It checks that the hub serves Umbel's resource types, that they accept and refuse the right objects, and that the
-    operator is alive. Outside a pod, it also looks for a default StorageClass, and connects to the entrance.
+    operator is alive. Outside a pod, it also looks for a default StorageClass, and connects to the entrance. A hub
+    can work without these two, so their faults are warnings, which do not change the exit code.
     """
     from umbel_operator.hub.check import NOT_CHECKED, check, check_from_outside
 
@@ -220,10 +221,13 @@ def check_command(kubeconfig: Path | None, context: str | None, namespace: str) 
 
     async def work(kube: Kube) -> bool:
         good = True
-        for run_checks in (check,) if is_in_pod else (check, check_from_outside):
-            async for looked, fault in run_checks(kube, namespace):
-                click.echo(f"{looked}: {fault or 'good'}")
-                good = good and (not fault or fault.startswith(NOT_CHECKED))
+        async for looked, fault in check(kube, namespace):
+            click.echo(f"{looked}: {fault or 'good'}")
+            good = good and not fault
+        if not is_in_pod:
+            async for looked, fault in check_from_outside(kube, namespace):
+                prefix = "warning: " if fault and not fault.startswith(NOT_CHECKED) else ""
+                click.echo(f"{looked}: {prefix}{fault or 'good'}")
         return good
 
     return 0 if with_hub(kubeconfig, context, work, or_pod=is_in_pod) else 1
