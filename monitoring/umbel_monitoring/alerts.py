@@ -210,16 +210,17 @@ unless {SAME_JOB}
             parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has failed.")},
         ),
         # A server that is killed in each round is ready again before the alert's time has passed. Its losses have to
-        # lie on both sides of a quarter of an hour ago, which those of one short disturbance do only briefly.
+        # lie on both sides of 21 minutes ago, which those of one short disturbance do only briefly. Three losses in an
+        # hour can be 20 minutes apart, so with shorter windows the alert would stop between them.
         Alert(
             name="UmbelServerNotReady",
             key="serverNotReady",
             expr=f"""\
 (
   max {PER_JOB} (fl_federatedjob_server_ready) == 0
-  or max {PER_JOB} (resets(fl_federatedjob_server_ready[1h])) >= 3
-  and max {PER_JOB} (resets(fl_federatedjob_server_ready[15m])) > 0
-  and max {PER_JOB} (resets(fl_federatedjob_server_ready[45m] offset 15m)) > 0
+  or max {PER_JOB} (resets(fl_federatedjob_server_ready[63m])) >= 3
+  and max {PER_JOB} (resets(fl_federatedjob_server_ready[21m])) > 0
+  and max {PER_JOB} (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
   and max {PER_JOB} (changes(fl_federatedjob_round[1h])) == 0
 )
 and {SAME_JOB}

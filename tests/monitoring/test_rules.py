@@ -20,8 +20,8 @@ from umbel_monitoring.dashboards import increments
 
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
-from .scenarios import HEALTHY_HUB, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
-from .troubles import BEGIN, TROUBLES, Trouble
+from .scenarios import HEALTHY_HUB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
+from .troubles import BEGIN, PROGRESSING, TROUBLES, Trouble
 
 ROOT = Path(__file__).parents[2]
 BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
@@ -129,6 +129,21 @@ def test_an_alert_stops_within_five_minutes_of_its_trouble(trouble: Trouble, rul
     stopped = end + 5 + trouble.stays_true
     before_the_end = (end - 1, end - 1)
     check_firing(trouble, end, {(0, BEGIN - 1): False, before_the_end: True, (stopped, stopped + 70): False}, rules)
+
+
+@pytest.mark.parametrize("minutes_apart", [10, 17, 20])
+def test_a_server_that_crashes_slowly_fires_without_a_break_until_a_commit(minutes_apart: int, rules: Path) -> None:
+    trouble = Trouble(
+        "UmbelServerNotReady",
+        "it is killed late in each attempt",
+        {
+            READY: lambda moment: int(not moment.troubled or moment.minute % minutes_apart > 0),
+            ROUND: lambda moment: int(moment.over),
+            **PROGRESSING,
+        },
+    )
+    each_minute = {(minute, minute): True for minute in range(75, 130)}
+    check_firing(trouble, 130, {**each_minute, (135, 200): False}, rules)
 
 
 def test_every_alert_has_a_trouble_that_ends() -> None:

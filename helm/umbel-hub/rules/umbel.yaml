@@ -170,9 +170,9 @@ groups:
         expr: >-
           (
             max by (fl_namespace, fl_job) (fl_federatedjob_server_ready) == 0
-            or max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[1h])) >= 3
-            and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[15m])) > 0
-            and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[45m] offset 15m)) > 0
+            or max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[63m])) >= 3
+            and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[21m])) > 0
+            and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
             and max by (fl_namespace, fl_job) (changes(fl_federatedjob_round[1h])) == 0
           )
           and on (fl_namespace, fl_job)
