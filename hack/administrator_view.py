@@ -50,6 +50,14 @@ esac
 FREE_COLUMNS = ("Age", "Message")  # kubectl formats the one, and the other is prose at the end of a line
 ENCODINGS = ("ANSI_X3.4-1968", "ascii", "latin1", "utf-8", "windows-1252")
 SILO_VALUES = ("--set=site.silo=hospital-a", "--set=hub.existingSecret=hub")
+# Each chart with its defaults, and with the values that add roles or pods.
+RENDERINGS = {
+    "umbel-hub": ((), ("--set=entrance.url=https://hub.example.org", "--set=rbac.aggregate=true")),
+    "umbel-silo": (
+        SILO_VALUES,
+        ("--set=site.silo=hospital-a", "--set=join.existingSecret=invitation", "--set=outlet.enabled=true"),
+    ),
+}
 
 
 def imported(module: str, name: str) -> Any:
@@ -58,19 +66,41 @@ def imported(module: str, name: str) -> Any:
 
 
 def list_rights(checkout: Path) -> Iterator[str]:
-    """Yields each right and each binding of the rendered charts. Needs Helm."""
-    for chart, values in (("umbel-hub", ()), ("umbel-silo", SILO_VALUES)):
-        command = ["helm", "template", "umbel", str(checkout / "helm" / chart), "--namespace=umbel-system", *values]
-        rendered = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
-        for obj in filter(None, yaml.load_all(rendered, yaml.CSafeLoader)):
-            title = f"{chart}: {obj['kind']} {obj['metadata']['name']}"
-            if obj["kind"].endswith("Role"):
-                yield from (f"{title} may {right}" for rule in obj.get("rules") or () for right in _expand_rule(rule))
-                labels = obj["metadata"].get("labels", {})
-                yield from (f"{title} has {label}" for label in labels if "aggregate-to" in label)
-            elif obj["kind"].endswith("RoleBinding"):
-                role = obj["roleRef"]["name"]
-                yield from (f"{title} gives {role} to {it['kind']} {it['name']}" for it in obj["subjects"])
+    """Yields each right, each binding and each pod's confinement in the rendered charts. Needs Helm."""
+    for chart, renderings in RENDERINGS.items():
+        by_default, with_options = (set(_list_chart(checkout / "helm" / chart, values)) for values in renderings)
+        yield from (f"{chart}: {fact}" for fact in by_default)
+        yield from (f"{chart} with options: {fact}" for fact in with_options - by_default)
+
+
+def _list_chart(chart: Path, values: Iterable[str]) -> Iterator[str]:
+    command = ["helm", "template", "umbel", str(chart), "--namespace=umbel-system", *values]
+    rendered = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
+    for obj in filter(None, yaml.load_all(rendered, yaml.CSafeLoader)):
+        title = f"{obj['kind']} {_qualify_name(obj['metadata'])}"
+        if obj["kind"].endswith("Role"):
+            yield from (f"{title} may {right}" for rule in obj.get("rules") or () for right in _expand_rule(rule))
+            labels = obj["metadata"].get("labels", {})
+            yield from (f"{title} has {label}" for label in labels if "aggregate-to" in label)
+        elif obj["kind"].endswith("RoleBinding"):
+            role = obj["roleRef"]["name"]
+            yield from (f"{title} gives {role} to {it['kind']} {_qualify_name(it)}" for it in obj["subjects"])
+        elif obj["kind"] in ("Deployment", "Job"):
+            yield from _list_confinement(title, obj["spec"]["template"]["spec"])
+
+
+def _qualify_name(named: Mapping[str, str]) -> str:
+    """Puts the namespace before the name, unless it is the release's own."""
+    return f"{named.get('namespace', 'umbel-system')}/{named['name']}".removeprefix("umbel-system/")
+
+
+def _list_confinement(title: str, pod: Mapping[str, Any]) -> Iterator[str]:
+    """Yields what a cluster's admission policy may ask about a pod."""
+    for part in (pod, *pod.get("initContainers", ()), *pod["containers"]):
+        access = {name: value for name, value in part.items() if name.startswith(("host", "automount"))}
+        for name, value in {**part.get("securityContext", {}), **access}.items():
+            yield f"{title}: {name} is {json.dumps(value, sort_keys=True)}"
+        yield from (f"{title}: has a {name}" for name in part if name.endswith("Probe"))
 
 
 def _expand_rule(rule: Mapping[str, list[str]]) -> Iterator[str]:
@@ -114,8 +144,8 @@ def _read_cell(value: Any, json_path: str) -> str:
     return "" if value == {} else str(value)
 
 
-def list_pod(scratch: Path) -> Iterator[str]:
-    """Yields the command line and the confinement of a client's pod."""
+def list_pods(scratch: Path) -> Iterator[str]:
+    """Yields the command line and the confinement of a client's pod, and the confinement of a server's."""
     silo = imported("unit.operator.agent.silo", "World")(scratch / "authority", dataset="chest-ct")
     silo.settle()
     silo.sign()
@@ -123,14 +153,18 @@ def list_pod(scratch: Path) -> Iterator[str]:
     (pod,) = (obj["spec"]["template"]["spec"] for obj in silo.objects.values() if obj["kind"] == "Deployment")
     (container,) = pod["containers"]
     yield from _list_words("pod", [*container.get("command", ()), *container.get("args", ())])
-    for context in (pod["securityContext"], container["securityContext"]):
-        yield from (f"pod: {name} is {json.dumps(value, sort_keys=True)}" for name, value in context.items())
+    yield from _list_confinement("pod", pod)
+
+    hub = imported("unit.operator.hub.world", "World")()
+    hub.settle()
+    (server,) = (obj["spec"]["template"]["spec"] for obj in hub.objects.values() if obj["kind"] == "StatefulSet")
+    yield from _list_confinement("server's pod", server)
 
 
 def read_site_files(manual: Path, scratch: Path) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields the manual's site files for machines and Slurm, with a title. One for containers comes with each engine.
     Their folders are moved into ``scratch``."""
-    for page in sorted((manual / "silo").glob("*.md")):
+    for page in sorted(manual.rglob("*.md")):
         for block in re.findall(r"```yaml\n(silo:.*?)```", page.read_text("utf-8"), re.DOTALL):
             site = yaml.safe_load(re.sub(r"/(srv|shared)/", rf"{scratch}/\1/", block))
             if "container" in site.get("process", {}):
@@ -247,7 +281,7 @@ def main(subject: str, checkout: Path, manual: Path, scratch: Path) -> None:
     if subject == "rights":
         facts = {*list_rights(checkout)}
     else:
-        facts = {*list_columns(checkout), *list_pod(scratch), *list_starts(manual, scratch), *list_encodings(scratch)}
+        facts = {*list_columns(checkout), *list_pods(scratch), *list_starts(manual, scratch), *list_encodings(scratch)}
     print("\n".join(sorted(facts)))
 
 

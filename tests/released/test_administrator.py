@@ -33,7 +33,7 @@ def compare(subject: str, release: Path, folder: Path) -> None:
 
 
 def test_columns_command_lines_and_refusals(release: Path, tmp_path: Path) -> None:
-    for part in ("runtime", "operator", "crds", "docs/silo", "tests/unit/operator", "tests/manifests.py"):
+    for part in ("runtime", "operator", "crds", "docs", "tests/unit/operator", "tests/manifests.py"):
         taken_from(release, part, tmp_path)
     compare("behavior", release, tmp_path)
 
