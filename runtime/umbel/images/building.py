@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import dataclass, replace
 from importlib import metadata
@@ -57,12 +58,16 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     if recipe.takes_client_image(containerfile) and not (settings.base or settings.push):
         remedy = f"name it with --base{f' {base.name_published()}'.rstrip()}, or give --push"
         raise CliError(f"{containerfile}: needs Umbel's client image; {remedy}")
-    left_out = _keep_private_files_out(job, containerfile, builder)
+    left_out, are_listed = _keep_private_files_out(job, containerfile, builder)
     inputs = _digest_inputs(manifest, job, containerfile, settings)
 
     arguments = _list_arguments(job) | {"BASE": _choose_base(builder, containerfile, settings, asked)}
     try:
-        _build(builder, image, manifest, containerfile, arguments, check.remedy_for_code(job))
+        with contextlib.ExitStack() as stack:
+            folder = manifest.parent
+            if not are_listed:
+                folder = stack.enter_context(results.copy_without(left_out, containerfile, builder.kind))
+            _build(builder, image, manifest, containerfile, folder, arguments, check.remedy_for_code(job))
         credentials.refuse_in_image(builder, image, containerfile)
         _check(builder, image, job, settings)
     except CodeFailed as error:
@@ -112,19 +117,22 @@ def _find_or_write_recipe(folder: Path) -> Path:
     return written
 
 
-def _keep_private_files_out(job: FederatedJob, containerfile: Path, builder: Builder) -> list[results.JobResult]:
-    """Refuses data and credentials. Returns the results of jobs, which are left out."""
+def _keep_private_files_out(
+    job: FederatedJob, containerfile: Path, builder: Builder
+) -> tuple[list[results.JobResult], bool]:
+    """Refuses data and credentials. Returns the results of jobs, and whether the ignore file leaves them out."""
     if sample := job.spec.app.sample:
         credentials.publish_sample(containerfile, builder.kind, sample)
         click.echo(f"spec.app.sample: {sample} goes into the image, where every silo can read it")
-    left_out = results.leave_out(containerfile, builder.kind, job.spec.model.initial.uri or "")
+    left_out, are_listed = results.leave_out(containerfile, builder.kind, job.spec.model.initial.uri or "")
     ignore = context.find_ignore_files(containerfile, builder.kind)[0].name
     for result in left_out[:MOST_NAMED]:
         click.echo(f"left out {result.path}, which is {result.kind}; the line !{result.pattern} in {ignore} lets it in")
     if len(left_out) > MOST_NAMED:
-        click.echo(f"left out {len(left_out) - MOST_NAMED} more results, which {ignore} lists")
+        where = f", which {ignore} lists" if are_listed else ""
+        click.echo(f"left out {len(left_out) - MOST_NAMED} more results{where}")
     credentials.refuse_in(containerfile, builder.kind)
-    return left_out
+    return left_out, are_listed
 
 
 def _with_left_out(error: CodeFailed, left_out: list[results.JobResult]) -> CliError:
@@ -149,11 +157,17 @@ def _choose_base(builder: Builder, containerfile: Path, settings: BuildSettings,
 
 
 def _build(
-    builder: Builder, image: str, manifest: Path, containerfile: Path, arguments: dict[str, str], code_remedy: str
+    builder: Builder,
+    image: str,
+    manifest: Path,
+    containerfile: Path,
+    folder: Path,
+    arguments: dict[str, str],
+    code_remedy: str,
 ) -> None:
     """Builds with the weights of the manifest's last image, if the builder still has that."""
     if not recipe.takes_earlier_image(containerfile):
-        builder.build(image, containerfile, manifest.parent, arguments, code_remedy)
+        builder.build(image, containerfile, folder, arguments, code_remedy)
         return
     note = notes.read_note(manifest)
     # By now the name may be that of another job's image.
@@ -162,13 +176,13 @@ def _build(
     # podman and buildah may pull a name. Docker's BuildKit takes no id.
     earlier = (note.local_name if builder.kind == "docker" else note.local_id) if is_reusable else ""
     try:
-        builder.build(image, containerfile, manifest.parent, arguments | {recipe.EARLIER: earlier}, code_remedy)
+        builder.build(image, containerfile, folder, arguments | {recipe.EARLIER: earlier}, code_remedy)
     except BuilderFailed:
         if not earlier:
             raise
         # Some of buildx's drivers do not see local images, and none sees one of another platform.
         click.echo("trying again, without the weights of the last image", err=True)
-        builder.build(image, containerfile, manifest.parent, arguments, code_remedy)
+        builder.build(image, containerfile, folder, arguments, code_remedy)
     notes.write_note(manifest, replace(note, local_name=image, local_id=builder.find_id(image)))
 
 

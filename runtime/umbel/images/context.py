@@ -55,17 +55,18 @@ def list_sources(containerfile: Path) -> Iterator[Parts]:
             yield from map(split_pattern, named)
 
 
+def is_let_in(path: Path, rules: Sequence[Rule], *, or_below: bool) -> bool:
+    """Of the rules that match the path, the last counts. ``or_below``: or something in that folder may be let in."""
+    return next((lets for lets, pattern in reversed(rules) if covers(pattern, path.parts, lets and or_below)), True)
+
+
 def list_files(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
-    """Yields the files and links that the builder gets. Of the rules that match one, the last counts."""
-
-    def is_in(path: Path, *, or_below: bool) -> bool:
-        return next((lets for lets, pattern in reversed(rules) if covers(pattern, path.parts, lets and or_below)), True)
-
+    """Yields the files and links that the builder gets."""
     for parent, folders, files in os.walk(folder):
         above = Path(parent).relative_to(folder)
         links = [name for name in folders if Path(parent, name).is_symlink()]
-        folders[:] = sorted(name for name in folders if is_in(above / name, or_below=True))
-        yield from (above / name for name in sorted([*files, *links]) if is_in(above / name, or_below=False))
+        folders[:] = sorted(name for name in folders if is_let_in(above / name, rules, or_below=True))
+        yield from (above / name for name in sorted([*files, *links]) if is_let_in(above / name, rules, or_below=False))
 
 
 def list_copied_files(containerfile: Path, rules: Sequence[Rule]) -> Iterator[Path]:

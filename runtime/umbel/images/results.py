@@ -1,7 +1,8 @@
 """Keeps the models, records and reports of jobs out of an image, which every silo can read.
 
 They are recognized by the marks that Umbel writes into them, and not by their names. Each build lists them anew at the
-end of the ignore file, since that is the one way to leave a file out that every builder knows.
+end of the ignore file, since that is the one way to leave a file out that every builder knows. If that file cannot be
+written, the builder gets a copy of the folder without them.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import contextlib
 import json
 import os
 import re
+import shutil
+import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -69,9 +72,11 @@ def find_results(containerfile: Path, rules: Sequence[Rule], initial_uri: str) -
     return [result for result in left_out if paths.isdisjoint(result.path.parents)]
 
 
-def leave_out(containerfile: Path, program: str, initial_uri: str) -> list[JobResult]:
-    """Lists the folder's results in its ignore files, and returns them. Raises CliError."""
+def leave_out(containerfile: Path, program: str, initial_uri: str) -> tuple[list[JobResult], bool]:
+    """Lists the folder's results in its ignore files. Returns them, and whether those files could be written. If not,
+    the build needs `copy_without`."""
     left_out: list[JobResult] = []
+    are_listed = True
     for ignore in context.find_ignore_files(containerfile, program):
         results = find_results(containerfile, read_own_rules(ignore), initial_uri)
         left_out += [result for result in results if result not in left_out]
@@ -82,10 +87,38 @@ def leave_out(containerfile: Path, program: str, initial_uri: str) -> list[JobRe
         if text != (ignore.read_bytes() if ignore.is_file() else b""):
             try:
                 ignore.write_bytes(text)
-            except OSError as error:
-                remedy = "it has to list the results of jobs in the folder, so build a copy of the folder"
-                raise CliError(f"{ignore}: {error.strerror}; {remedy}") from error
-    return left_out
+            except OSError:
+                are_listed = False
+    return left_out, are_listed
+
+
+@contextlib.contextmanager
+def copy_without(left_out: Sequence[JobResult], containerfile: Path, program: str) -> Iterator[Path]:
+    """Yields a temporary copy of the job's folder, without these results and the ignored files. Raises CliError."""
+    folder = containerfile.parent
+    rules_by_file = {ignore: read_own_rules(ignore) for ignore in context.find_ignore_files(containerfile, program)}
+    skipped = {*rules_by_file, *(folder / result.path for result in left_out)}
+
+    def is_copied(path: Path) -> bool:
+        if path in skipped:
+            return False
+        own = path.relative_to(folder)
+        return any(context.is_let_in(own, rules, or_below=os.path.isdir(path)) for rules in rules_by_file.values())
+
+    def list_omitted(parent: str, names: list[str]) -> list[str]:
+        return [name for name in names if not is_copied(Path(parent, name))]
+
+    with tempfile.TemporaryDirectory(prefix="umbel-build-") as private:
+        copy = Path(private, "job")  # it gets the folder's mode, and the folder above it keeps other users out
+        try:
+            copy.mkdir()
+            for ignore in filter(Path.is_file, rules_by_file):
+                (copy / ignore.name).write_bytes(_without_list(ignore))
+            shutil.copytree(folder, copy, symlinks=True, ignore=list_omitted, dirs_exist_ok=True)
+        except OSError as error:
+            remedy = "make its ignore file writable, or set TMPDIR to a folder with more room"
+            raise CliError(f"{folder}: cannot be copied without its results: {error}; {remedy}") from error
+        yield copy
 
 
 def _without_list(ignore: Path) -> bytes:

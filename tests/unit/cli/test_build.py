@@ -440,6 +440,30 @@ def test_results_are_left_out_by_their_marks(job: Path, fetched: Path, tmp_path:
     assert ignore.read_text() == f"!about\n{own}!exported\n"
 
 
+def test_a_read_only_folder_builds_without_its_results(
+    job: Path, fetched: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A mock refuses the writes, because no mode stops root."""
+    keep_context = 'case $* in build*--tag*) for last; do :; done; /bin/cp -a "$last" "$0.context" ;; esac\n'
+    install_docker(tmp_path, DOCKER + keep_context)
+    shutil.copytree(fetched, job.parent / "got")
+    (job.parent / "got/link").symlink_to("../client.py")
+    (job.parent / "got/patients.csv").write_text("age\n71\n")
+    write_bytes = Path.write_bytes
+
+    def write_elsewhere(path: Path, content: bytes) -> int:
+        if path.is_relative_to(job.parent):
+            raise PermissionError
+        return write_bytes(path, content)
+
+    monkeypatch.setattr(Path, "write_bytes", write_elsewhere)
+    assert run(["build", str(job), "--base=base"]) == 0
+    (link,) = (tmp_path / "docker.context/got").iterdir()
+    assert link.is_symlink()
+    assert link.read_text() == job.with_name("client.py").read_text()
+    assert not Path(calls(tmp_path)["build"][-1]).exists()
+
+
 def test_a_run_is_left_out_whole_unless_the_job_starts_from_its_model(job: Path, fetched: Path, tmp_path: Path) -> None:
     install_docker(tmp_path, DOCKER)
     shutil.copytree(fetched.with_name("run"), job.with_name("first"))
