@@ -180,10 +180,8 @@ def test_the_deadline_starts_anew_after_a_suspension(api: Api, operator: Operato
     clock.off_by(1)
     edit(api, "late", rounds={"total": 6})  # The operator looks at the time when something changes.
     failed = until(lambda: condition(api, "late", "Failed"), "failed", told=operator.log)
-    assert (failed["reason"], failed["message"]) == (
-        "DeadlineExceeded",
-        "spec.activeDeadlineSeconds (1800) have passed",
-    )
+    assert failed["reason"] == "DeadlineExceeded"
+    assert failed["message"].startswith("spec.activeDeadlineSeconds (1800) have passed, and the server did not run")
     until(lambda: {c["spec"]["desiredState"] for c in clients(api, "late")} == {"Finished"}, "its silos told")
     events = until(lambda: [e for e in told(api, "late") if e["reason"] == "Failed"], "told in an Event")
     assert [(e["type"], e["message"]) for e in events] == [("Warning", failed["message"])]

@@ -23,11 +23,13 @@ TAKING_SNAPSHOT: Final = "TakingSnapshot"
 
 class Cause(NamedTuple):
     """Why a silo's client does not run. ``text`` has ``{}`` for the names of silos. ``failure``: the reason of a
-    `Failure` that comes with it, and that says less than this does."""
+    `Failure` that comes with it, and that says less than this does. ``afterwards``: the remedy once the job has ended,
+    if the other one is to wait."""
 
     text: str
     remedy: str
     failure: str = ""
+    afterwards: str = ""
 
 
 def _refusal(what: str, remedy: str = CHANGE_OR_ASK) -> Cause:
@@ -100,17 +102,23 @@ REFUSALS: Final = {
 # No client has run, so none has a log.
 IN_THE_SILO: Final = {
     "SnapshotFailed": Cause("{} could not take a snapshot of its database", ASK_FOR_AGENT_LOG, DATA),
-    "DatabaseUnreachable": Cause("the database of {} does not answer", f"its agent keeps trying; else {ASK_SILO}"),
+    "DatabaseUnreachable": Cause(
+        "the database of {} does not answer", f"its agent keeps trying; else {ASK_SILO}", afterwards=ASK_FOR_AGENT_LOG
+    ),
     "SecretMissing": Cause("a Secret for the dataset is missing in {}", ASK_FOR_AGENT_LOG),
     "DataMissing": Cause("the dataset's folder is missing in {}", f"{ASK_SILO} to run `umbel agent check`", DATA),
     "ImagePullBackOff": Cause(
         "the image cannot be pulled in {}", f"check that spec.app.image is pushed, and {ASK_SILO} about its login"
     ),
     "StillPending": Cause(
-        "the client in {} has not started for five minutes", f"a large download may go on; {ASK_SILO}"
+        "the client in {} has not started for five minutes",
+        f"a large download may go on; {ASK_SILO}",
+        afterwards=ASK_SILO,
     ),
-    "Unschedulable": Cause("there is no room for the client in {}", f"wait, or {FEWER_RESOURCES}"),
-    "VolumeNotBound": Cause("the client in {} waits for a volume", f"if this lasts, {ASK_SILO}"),
+    "Unschedulable": Cause(
+        "there is no room for the client in {}", f"wait, or {FEWER_RESOURCES}", afterwards=FEWER_RESOURCES
+    ),
+    "VolumeNotBound": Cause("the client in {} waits for a volume", f"if this lasts, {ASK_SILO}", afterwards=ASK_SILO),
     "PodNotAdmitted": Cause("a quota or a policy of the cluster in {} keeps the client's pod out", FEWER_RESOURCES),
     "QuotaUsedUp": Cause(
         "a quota of the cluster in {} is used up", f"{ASK_SILO} to raise it, or to remove old volumes"
@@ -130,7 +138,7 @@ IN_THE_SILO: Final = {
 ON_SLURM: Final = {
     **dict.fromkeys(
         ("PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held", "JobSuspended"),
-        Cause("Slurm holds the client back in {}", f"wait, or {ASK_SILO}"),
+        Cause("Slurm holds the client back in {}", f"wait, or {ASK_SILO}", afterwards=ASK_SILO),
     ),
     **dict.fromkeys(("AtSibling", "UnknownState"), Cause("Slurm does not tell what the client does in {}", ASK_SILO)),
     **dict.fromkeys(
@@ -142,7 +150,11 @@ ON_SLURM: Final = {
     ),
     **dict.fromkeys(
         ("LaunchFailed", "DeadlinePassed", "Cancelled", "JobForgotten"),
-        Cause("Slurm has ended or lost the batch job in {}", f"its agent submits another; if this lasts, {ASK_SILO}"),
+        Cause(
+            "Slurm has ended or lost the batch job in {}",
+            f"its agent submits another; if this lasts, {ASK_SILO}",
+            afterwards=ASK_SILO,
+        ),
     ),
 }
 

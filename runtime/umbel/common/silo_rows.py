@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from umbel.common.failure import CODE, DATA, MEMORY, MODEL, POLICY, REASONS, bounded
 from umbel.common.silo_causes import ASK_FOR_LOG as ASK_FOR_LOG
-from umbel.common.silo_causes import MISTAKES, TROUBLES, WAITS, Cause
+from umbel.common.silo_causes import MISTAKES, ON_SLURM, TROUBLES, WAITS, Cause
 
 APPROVAL_PENDING: Final = "ApprovalPending"
 DENIED: Final = "Denied"
@@ -158,7 +158,7 @@ def warnings(rows: Iterable[SiloRow]) -> list[str]:
     missed: dict[str, list[SiloRow]] = {}
     for row in warned:
         cause = find_trouble(row)
-        if cause is not None and (row.failure or row.state not in MISSED):
+        if cause is not None and (row.failure or row.state not in MISSED or row.reason in ON_SLURM):
             failed.setdefault((cause, row.exception if detailed else ""), []).append(row)
         else:
             why = MISSED.get(row.state, STILL_STARTING if row.reason in WAITS else NOT_IN_A_ROUND)
@@ -178,10 +178,14 @@ def mistakes(rows: Sequence[SiloRow]) -> list[str]:
 
 def find_trouble(row: SiloRow) -> Cause | None:
     """Returns the most exact cause for which a silo fails or its client does not run; None if none is known."""
-    of_reason = TROUBLES.get(row.reason)
-    if not row.failure or (of_reason is not None and of_reason.failure == row.failure):
-        return of_reason
+    if not row.failure or explains_failure(row.reason, row.failure):
+        return TROUBLES.get(row.reason)
     return NOT_FINITE if row.exception.partition(" ")[0] == "NotFiniteError" else FAILED[row.failure]
+
+
+def explains_failure(reason: str, failure: str) -> bool:
+    """Whether the failure only comes with this reason, and would mislead without it."""
+    return bool(failure) and reason in TROUBLES and TROUBLES[reason].failure == failure
 
 
 def describe(cause: Cause, rows: Sequence[SiloRow], exception: str = "") -> str:
@@ -189,7 +193,8 @@ def describe(cause: Cause, rows: Sequence[SiloRow], exception: str = "") -> str:
     where = f" ({exception})" if exception else ""
     whose = "their" if len(rows) > 1 else "its"
     without = f", and the job ended without {whose} work" if all(row.rounds == NONE for row in rows) else ""
-    return f"{cause.text.format(_names(rows))}{where}{without}; {cause.remedy}"
+    remedy = cause.afterwards if without and cause.afterwards else cause.remedy
+    return f"{cause.text.format(_names(rows))}{where}{without}; {remedy}"
 
 
 def _names(rows: Sequence[SiloRow]) -> str:

@@ -247,6 +247,9 @@ def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
 
 
 def _last_reported_failure(client: FederatedClient) -> Failure | None:
+    """A snapshot's failure does not outlast its reason, without which it would read as data that does not fit."""
+    if client.condition(READY).get("reason") == SNAPSHOT_FAILED and client.desired != "Finished":
+        return None
     return Failure.read(client.status.get("failure"))
 
 

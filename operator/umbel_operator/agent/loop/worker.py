@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from umbel.common.backoff import Backoff
+from umbel.common.silo_causes import TROUBLES
 from umbel_operator import client_schema, kube, logs
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import entries
@@ -342,7 +343,8 @@ class Worker:
             raise
         self._context.metrics.writes.labels("Hub").inc()
         ready = find(status["conditions"], READY)
-        logs.info("said to the hub", client=self.name, status=ready.get("status"), reason=ready.get("reason"))
+        why = {"error": ready.get("message", "")} if ready.get("reason") in TROUBLES else {}
+        logs.info("said to the hub", client=self.name, status=ready.get("status"), reason=ready.get("reason"), **why)
         # A version that came meanwhile is newer, or the FederatedClient is gone.
         if self._obj is not None and _newer(stored, self._obj):
             self._obj = stored

@@ -9,11 +9,12 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from umbel.common import silo_rows
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
-from umbel.common.silo_causes import ASK_FOR_LOG, MISTAKES, WAIT, WAITS, Cause
+from umbel.common.silo_causes import ASK_FOR_LOG, AT_THE_HUB, IN_THE_SILO, MISTAKES, ON_SLURM, WAIT, WAITS, Cause
 from umbel.common.silo_rows import SiloRow
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.report.gains import describe_gains
@@ -47,6 +48,12 @@ WITHOUT_A_SERVER = {  # by the reason of Failed, for which no server has run and
     reasons.INVALID_SPEC: "correct the job, delete it and apply it again",
     reasons.NAME_TAKEN: "delete the job, and apply it under another name",
 }
+WORTH_CONTINUING = (reasons.DEADLINE_EXCEEDED, reasons.SERVER_MISCONFIGURED)  # the finished rounds are not at fault
+CONTINUE = (
+    "umbel logs {job} shows the server's log; keep this job, remove the cause, and go on from its last round in a new "
+    "job with spec.continueFrom: {job}"
+)
+OBSTACLES = {*AT_THE_HUB, *IN_THE_SILO, *ON_SLURM}  # reasons that do not follow from a client's failure
 FOR_SERVER = {  # by the reason of ServerReady
     "ImagePullBackOff": "push the image or create its pull secret; for another image, apply a new job",
     "OOMKilled": "raise spec.server.resources.limits.memory of this job",
@@ -132,7 +139,11 @@ def choose_advice(job: Object) -> str:
     conditions = status.get("conditions")
     state = job_state(job)
     if state in (reasons.COMPLETE, reasons.FAILED):
-        return WITHOUT_A_SERVER.get(find(conditions, state).get("reason", ""), NEXT[state])
+        reason = find(conditions, state).get("reason", "")
+        has_budget = "differentialPrivacy" in (job["spec"].get("privacy") or {})  # which is planned for one job
+        if reason in WORTH_CONTINUING and (status.get("model") or {}).get("round") and not has_budget:
+            return CONTINUE
+        return WITHOUT_A_SERVER.get(reason, NEXT[state])
     # Neither an approval nor a silo helps a job whose server cannot run.
     server = find(conditions, reasons.SERVER_READY)
     if server.get("status") == "False" and server["reason"] not in ORDINARY:
@@ -140,8 +151,15 @@ def choose_advice(job: Object) -> str:
     if find(conditions, reasons.PROGRESSING).get("message", "").startswith(reasons.TOO_MANY_DENIALS):
         return AFTER_DENIALS
     if state == reasons.WAITING_FOR_SILOS:
-        return _advise_on_silos([row for row in silo_rows.read_all(status) if row.state != silo_rows.CONNECTED])
+        return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
     return NEXT.get(state, FOLLOW)
+
+
+def _read_present_rows(job: Object) -> Iterator[SiloRow]:
+    """Yields the rows, without an earlier failure where something else keeps the client from running now."""
+    for row in silo_rows.read_all(job.get("status")):
+        is_earlier = row.reason in OBSTACLES and not silo_rows.explains_failure(row.reason, row.failure)
+        yield replace(row, failure="", exception="") if is_earlier else row
 
 
 def _advise_on_silos(unconnected: list[SiloRow]) -> str:
@@ -157,7 +175,7 @@ def _explain_silos(job: Object) -> list[str]:
     """Says for each cause which clients do not run because of it, unless a warning has said that."""
     if job_state(job) in (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED):
         return []
-    rows = [row for row in silo_rows.read_all(job.get("status")) if row.reason and not _has_warning(row)]
+    rows = [row for row in _read_present_rows(job) if row.reason and not _has_warning(row)]
     return [silo_rows.describe(cause, group) for cause, group in _group_by_cause(rows).items()]
 
 

@@ -111,6 +111,8 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
         limit += f", and the server hangs in phase {server.status['phase']}; check the job's strategy and its volume"
     elif pod.reason == reasons.STARTING:
         limit += f", and the server runs but does not answer; {SILENT_CAUSES}"
+    else:  # ServerReady is about to say only that the job has ended
+        limit += f", and the server did not run ({pod.reason})"
     return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
 
 

@@ -64,7 +64,8 @@ def with_connected_as_ready(silos: Iterable[SiloStatus], table: Iterable[Object]
 def _remembered(view: JobView, row: Object) -> SiloRow:
     """Returns what is still known of a silo while the server does not answer."""
     last = SiloRow.read(row)
-    if last.failure == failure.POLICY:  # that came from the silo's agent, which is asked anew
+    # These came from the silo's agent, which is asked anew.
+    if last.failure == failure.POLICY or silo_rows.explains_failure(last.reason, last.failure):
         last = replace(last, failure="")
     silence = view.silence
     if silence is not None and silence.keeps_status and last.state in SESSION_STATES:
@@ -85,12 +86,19 @@ def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, 
         row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
     if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
         row = replace(row, rounds=silo_rows.NONE)  # true whatever the server's version
+    return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if _shows_reason(view, silo, row) else {})
+
+
+def _shows_reason(view: JobView, silo: SiloStatus, row: SiloRow) -> bool:
+    is_complete = view.stage.outcome is not None and view.stage.outcome.type == reasons.COMPLETE
+    was_too_late = is_complete and row.rounds == silo_rows.NONE and silo.reason == "Pending"
+    if was_too_late or silo_rows.explains_failure(silo.reason, row.failure):
+        return True
     is_well = row.state in (silo_rows.APPROVED, silo_rows.CONNECTED, silo_rows.ENDED)
     # The row outlasts the job, and then has to say why a client never ran.
     has_known_cause = silo.reason in silo_causes.TROUBLES or silo.reason in silo_causes.WAITS
     was_left_out = row.state == silo_rows.ENDED and row.rounds not in (silo_rows.ALL, silo_rows.SOME)
-    shows_reason = (not is_well or (was_left_out and has_known_cause)) and silo.reason not in SELF_EVIDENT
-    return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if shows_reason else {})
+    return (not is_well or (was_left_out and has_known_cause)) and silo.reason not in SELF_EVIDENT
 
 
 def _final(silo: SiloStatus, server_row: SiloRow, row: Object) -> dict[str, str]:

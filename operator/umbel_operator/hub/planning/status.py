@@ -325,7 +325,16 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
     if not absent or answer.get("copying"):  # silos leave with the final model while the server still uploads it
         return ""
     are = "is" if absent == 1 else "are"
-    return f"{absent} of {len(members)} silos {are} absent; a round waits for a while, and then goes on with the others"
+    counted = {silo.participant.name for silo in counting(view.job, view.silos) if silo.member}
+    connected = sum(row.state == CONNECTED and row.name in counted for row in read_all(answer))
+    quorum = needed(view.obj, view.job, view.observed)
+    if view.job.spec.app.program is not None:
+        outlook = "a sum needs all of them"
+    elif connected < quorum:
+        outlook = f"a round needs {quorum}, so the others cannot go on alone"
+    else:
+        outlook = "a round waits for a while, and then goes on with the others"
+    return f"{absent} of {len(members)} silos {are} absent; {outlook}"
 
 
 def _why_stopped(stage: JobStage) -> str:

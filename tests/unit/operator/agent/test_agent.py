@@ -162,7 +162,10 @@ async def test_nothing_is_removed_on_an_error(world: World, tmp_path: Path, monk
         await until(lambda: not world.objects)
 
 
-async def test_an_error_of_the_silo_is_reported_until_it_recovers(world: World, tmp_path: Path) -> None:
+async def test_an_error_of_the_silo_is_reported_until_it_recovers(
+    world: World, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
     hub, silo = Hub(), Silo(world)
     words = "the silo's cluster does not answer its agent"
     silo.trouble = BackendError("SiloUnreachable", words, temporary=True, patience=0.0)
@@ -171,6 +174,7 @@ async def test_an_error_of_the_silo_is_reported_until_it_recovers(world: World, 
         await until(lambda: said(hub, "Ready") == "SiloUnreachable")
         silo.trouble = None
         await until(lambda: said(hub, "Ready") == "WaitingForCertificate")
+    assert any(words in logs.JsonLines().format(record) for record in caplog.records), "its own log says why"
 
 
 async def test_a_short_error_is_not_reported(world: World, tmp_path: Path) -> None:

@@ -86,6 +86,72 @@ def test_the_cause_for_which_a_client_never_ran_outlasts_the_job() -> None:
     assert slow.startswith(f"the job ended without {D}: it was still starting")
 
 
+@pytest.mark.parametrize(
+    ("reason", "ending"),
+    [
+        ("Pending", "it was still starting; for a job that waits for it, raise spec.rounds.quorum"),
+        ("BudgetUsedUp", f"back in {D}, and the job ended without its work; ask the silo's administrator"),
+        ("VolumeNotBound", "a volume, and the job ended without its work; ask the silo's administrator"),
+    ],
+)
+def test_advice_after_the_end_is_neither_to_wait_nor_to_read_a_missing_log(reason: str, ending: str) -> None:
+    world = gathering(d={"reason": reason})
+    rows = [{"name": silo, "state": "Ended", "rounds": "None" if silo == D else "All"} for silo in SILOS]
+    world.serve("Complete", 3, silos=rows, handedOver=True)
+    world.settle(agents=False)
+    assert said(world, "warning")[0].endswith(ending)
+
+
+def test_an_earlier_failure_does_not_hide_what_stops_a_client_now() -> None:
+    world = gathering(d={"reason": "Unschedulable", "failure": "Memory"})
+    assert said(world, "warning")[0].startswith(f"{D} ran out of memory")
+    assert said(world, "next")[0].startswith(f"there is no room for the client in {D}")
+
+
+def test_a_suspension_does_not_turn_a_failed_snapshot_into_unfit_data() -> None:
+    world = gathering(d={"reason": "SnapshotFailed", "failure": "Data"})
+    world.change(suspend=True)
+    for have_agents_answered in (False, True):
+        world.settle(agents=have_agents_answered)
+        assert "does not fit" not in "".join(said(world, "warning"))
+
+
+@pytest.mark.parametrize(("rounds", "advice"), [(0, "delete it and apply it again"), (2, "continueFrom: digits")])
+def test_a_job_with_rounds_to_recover_is_not_to_be_deleted(rounds: int, advice: str) -> None:
+    world = started()
+    world.serve("Training", rounds)
+    world.settle()
+    for restarts in range(3):
+        world.ends(2, "umbel: all checkpoints are damaged", restarts)
+    world.settle()
+    assert said(world, "next")[0].endswith(advice)
+
+
+def test_a_deadline_that_passes_without_a_server_says_why_there_was_none() -> None:
+    world = World()
+    world.settle()
+    assert world.pod is not None
+    world.pod["status"] = {"containerStatuses": [{"name": "server", "state": {"waiting": {"reason": "ErrImagePull"}}}]}
+    world.now += 8 * 86_400
+    world.settle()
+    assert said(world, "state")[0].endswith("have passed, and the server did not run (ImagePullBackOff)")
+
+
+@pytest.mark.parametrize(
+    ("spec", "outlook"),
+    [
+        ({"rounds": {"total": 3, "quorum": 4}}, "a round needs 4, so the others cannot go on alone"),
+        ({"rounds": None, "app": {"program": "a:b", "client": "a:c", "image": "a/b:1"}}, "a sum needs all of them"),
+    ],
+)
+def test_a_job_that_needs_every_silo_does_not_promise_to_go_on_without_one(spec: dict[str, Any], outlook: str) -> None:
+    world = started(**spec)
+    rows = [{"name": silo, "state": "Disconnected" if silo == D else "Connected"} for silo in SILOS]
+    world.serve("Training", 1, silos=rows)
+    world.settle()
+    assert said(world, "state")[0].endswith(f"is absent; {outlook}")
+
+
 def test_a_refusal_names_the_rule_and_whose_it_is() -> None:
     world = started()
     world.answers[C] = "TooLong"

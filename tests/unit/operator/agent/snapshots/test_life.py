@@ -87,6 +87,19 @@ async def test_a_lasting_fault_waits_for_the_next_agent(tmp_path: Path, monkeypa
     await silo.until(lambda: silo.starts)
 
 
+async def test_a_mended_query_leaves_no_failure_while_the_client_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    silo = silo_in(tmp_path, "SELECT * FROM oncology")
+    await silo.until(lambda: silo.reason == "SnapshotFailed")
+    sqlite_with(tmp_path, "CREATE TABLE oncology AS SELECT * FROM t")
+    monkeypatch.setattr(snapshot_state, "AGENT_RUN", "the next")
+    await silo.until(lambda: silo.reason != "SnapshotFailed")
+    assert silo.reason != "Running"
+    assert "failure" not in silo.hub.fc["status"]
+    await silo.until(lambda: silo.starts)
+
+
 async def test_a_snapshot_is_stored_so_that_0_7_0_keeps_it_after_a_rollback(tmp_path: Path) -> None:
     silo = silo_in(tmp_path)
     await silo.until(lambda: silo.starts)
