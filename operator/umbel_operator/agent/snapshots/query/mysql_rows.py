@@ -10,6 +10,7 @@ from typing import Any
 import pyarrow as pa
 from sqlalchemy import Connection
 
+from umbel_operator.agent.settings.query_comments import MYSQL_TOKENS
 from umbel_operator.agent.snapshots.query.query_rows import QueryRows
 from umbel_operator.agent.values.snapshot_messages import SnapshotError
 
@@ -20,6 +21,7 @@ TIMESTAMP = 7
 DATES = (TIMESTAMP, 10, 12)  # with DATE and DATETIME
 BITS = {b"\0": 0, b"\1": 1, b"0": 0, b"1": 1}  # MariaDB sends the result of a function, such as MAX, as a digit
 GRACE_SECONDS = 5  # so that Umbel's own limit comes first, with its message
+INTO_FILE = re.compile(r"\bINTO\s+(OUT|DUMP)FILE\b", re.IGNORECASE)
 
 
 def limit_query(connection: Connection, seconds: int) -> Callable[[], None]:
@@ -36,6 +38,13 @@ def limit_query(connection: Connection, seconds: int) -> Callable[[], None]:
             second_connection.exec_driver_sql(f"KILL {int(number)}")
 
     return end_query
+
+
+def _refuse_file_output(query: str) -> None:
+    """Raises SnapshotError for a query that writes a file, which even a read-only transaction may do."""
+    without_quotes_and_comments = MYSQL_TOKENS.sub(" ", query)
+    if INTO_FILE.search(without_quotes_and_comments):
+        raise SnapshotError("the query would write its rows to a file on the database's server; remove its INTO clause")
 
 
 def _read_session_zone(connection: Connection) -> str:
@@ -63,6 +72,7 @@ class MysqlRows(QueryRows):
     """
 
     def __init__(self, connection: Connection, query: str, max_rows: int | None, *, with_offsets: bool) -> None:
+        _refuse_file_output(query)
         zone = _read_session_zone(connection) if with_offsets else None
         super().__init__(connection, query, max_rows)
         columns = list(enumerate(self._result.cursor.description or ())) if self.names else []

@@ -116,6 +116,16 @@ def test_an_outfile_is_read_with_backslashes(server: mariadb.MariaDb, tmp_path: 
         assert str(next(table.batches())["ward"].tolist()) == "[0.0, 1.0, nan, 2.0]"
 
 
+@pytest.mark.parametrize("into", ["INTO OUTFILE", "into -- for the registry\n dumpfile"])
+def test_a_query_writes_no_file(server: mariadb.MariaDb, query: Query, tmp_path: Path, into: str) -> None:
+    server.sql(f"GRANT FILE, SELECT ON *.* TO exporter IDENTIFIED BY '{mariadb.PASSWORD}'")
+    url = server.url.replace("research", "exporter")
+    fault = take(tmp_path, url, f"SELECT id FROM visits LIMIT 1 {into} '{tmp_path}/rows'", **query.keywords)
+    assert not (tmp_path / "rows").exists()
+    assert "remove its INTO clause" in fault.message
+    assert query(f"SELECT '{into}' AS words /* {into} */").rows == 1
+
+
 def test_the_server_has_its_own_limit_in_case_the_program_is_killed(query: Query, tmp_path: Path) -> None:
     snapshot = query("SELECT @@max_statement_time AS seconds", "csv")
     assert float((tmp_path / snapshot.file).read_text().split()[1]) == 65
