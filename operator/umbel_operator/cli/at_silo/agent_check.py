@@ -183,6 +183,8 @@ async def _check(silo: check.CheckedAgent, agents: list[check.CheckedAgent]) -> 
     if not agents:
         click.echo("the hub: not checked; for that, leave out --volumes")
     codes.append(_show(await check.resources(silo)))
+    if silo.cluster is not None and any(dataset.claims for dataset in silo.site.datasets.values()):
+        click.echo("the files on the volumes: not checked; `umbel agent try` counts those that a job cannot read")
     return max(codes)
 
 
