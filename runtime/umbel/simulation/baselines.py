@@ -89,6 +89,8 @@ class Baseline(ABC):
             self.now += record.seconds["train"]
             if every and (record.round % every == 0 or record.round == total):
                 self._evaluate(record)
+            elif every and self.plan.seeks_best_round:
+                self._evaluated()  # only for `extremes`, so that the history has the rounds that the job asks for
             yield record
             if save:
                 save(self._snapshot)

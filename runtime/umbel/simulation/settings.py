@@ -59,6 +59,7 @@ class SimulationPlan:
         trace: The devices in the file that ``device`` names.
         folder: The folder that holds each client's ``ctx.state_dir``. None if they have none.
         by_site: Whether the final models are evaluated at each silo.
+        seeks_best_round: Whether a baseline's clients also measure the rounds that the job does not evaluate.
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
         trials: Each silo's metrics of its training alone, for spec.results.compareWith.
     """
@@ -75,6 +76,7 @@ class SimulationPlan:
     trace: Trace | None = None
     folder: Path | None = None
     by_site: bool = False
+    seeks_best_round: bool = False
     given_data: tuple[str, ...] = ()
     trials: Mapping[str, TrialMetrics] = dataclasses.field(default_factory=dict)
 

@@ -214,6 +214,18 @@ def test_a_comparison_with_the_local_baseline_has_the_line(tmp_path: Path) -> No
     assert "study-local east" in (tmp_path / "paper/sites.csv").read_text("utf-8-sig")
 
 
+def test_a_comparison_finds_a_best_round_that_the_job_does_not_evaluate(tmp_path: Path) -> None:
+    rounds = 15
+    job = write_study(tmp_path, rounds={"total": rounds}, evaluation={"everyRounds": rounds}, results={})
+    command("compare", job, "--baselines=local", "--seeds=1", "--out", tmp_path / "out")
+    command("report", tmp_path / "out", "--export", tmp_path / "paper")
+    exported = csv.DictReader((tmp_path / "paper/gains-seed-0.csv").read_text("utf-8-sig").splitlines())
+    over_last, over_best = (float(row["difference"]) for row in exported if row["metric"] == "loss")
+    federated = sum(measure_loss(train(SILOS, rounds), silo) for silo in SILOS)
+    best = sum(min(measure_loss(train([silo], number), silo) for number in range(1, rounds + 1)) for silo in SILOS)
+    assert over_last < over_best == pytest.approx((federated - best) / len(SILOS), rel=1e-3)
+
+
 def test_an_evaluation_job_is_exported(tmp_path: Path) -> None:
     run = simulate(write_study(tmp_path, rounds={"total": 0}, results={"bySilo": True}))
     command("report", run.path, "--export", tmp_path / "paper")

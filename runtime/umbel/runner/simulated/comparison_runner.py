@@ -93,7 +93,9 @@ class ComparisonRunner:
         spec = plan.job.spec
         repeatable = not spec.privacy.differential_privacy  # each evaluation would spend budget
         plan = dataclasses.replace(
-            plan, by_site=self._has_baseline and repeatable and 0 < len(plan.silos) <= MOST_SILOS
+            plan,
+            by_site=self._has_baseline and repeatable and 0 < len(plan.silos) <= MOST_SILOS,
+            seeks_best_round=repeatable and plan.baseline == "local",
         )
         ended = simulate(run, plan, f"{variant.name}, seed {seed}")
         if ended.outcome == STOPPED:
