@@ -20,13 +20,16 @@ pytestmark = pytest.mark.process
 
 DISAGREEING = [{"name": "north", "dataset": "d"}, {"name": "south", "dataset": "d", "config": {"best": 0}}]
 EARLY_STOPPING = """
-import sys
+import os, pathlib, sys
 import numpy as np
 from umbel import script
 
 model = {"w": np.zeros(1)}
 seen = []
-for epoch in script.rounds(range(4), model, examples=10, closing=True):
+for epoch in script.rounds(range(4), model, examples=10, keep=[seen], closing=True):
+    if epoch == 3 and "--crash-once" in sys.argv and not os.path.exists(sys.argv[-1]):
+        pathlib.Path(sys.argv[-1]).touch()
+        os._exit(1)
     model["w"] += 1.1
     script.exchange()
     script.report(10, loss=1 + 9 * (model["w"].item() - 2.2) ** 2)
@@ -65,6 +68,17 @@ def test_restored_weights_have_the_metrics_of_their_round(command: str) -> None:
         assert json.loads(copy.read_text())["restoredRound"] == 2
 
 
+def test_automatic_compression_over_grpc_changes_no_weights() -> None:
+    _, record = stop_early("seen[1]", "run", compression={"updates": "Auto"})
+    assert (record["restoredRound"], record["metrics"]["evaluate"]) == (2, {"loss": pytest.approx(1)})
+
+
+def test_a_restarted_script_still_names_the_round(tmp_path: Path) -> None:
+    _, record = stop_early("seen[1]", "run", args=["--crash-once", str(tmp_path / "crashed")])
+    assert (tmp_path / "crashed").exists()
+    assert (record["restoredRound"], record["metrics"]["evaluate"]) == (2, {"loss": pytest.approx(1)})
+
+
 @pytest.mark.parametrize(
     ("chosen", "spec"),
     [
@@ -75,7 +89,8 @@ def test_restored_weights_have_the_metrics_of_their_round(command: str) -> None:
     ids=["average", "rounded", "silos disagree"],
 )
 def test_other_closing_weights_borrow_no_metrics(chosen: str, spec: dict[str, Any]) -> None:
-    _, record = stop_early(chosen, **spec)
+    said, record = stop_early(chosen, **spec)
+    assert "the last loss" not in said
     assert (record["round"], record["metrics"]["evaluate"], "restoredRound" in record) == (5, {}, False)
 
 

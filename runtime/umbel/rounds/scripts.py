@@ -46,13 +46,14 @@ def separate_closing(state: State, attempt: Attempt) -> bool:
 
 def find_restored_round(state: State, attempt: Attempt) -> int:
     """Returns the earlier round whose model the commit of this attempt brings back; 0 if there is none."""
+    if not (state.settings.has_script and len(attempt.restored_rounds) == 1):
+        return 0
     spec = state.job.spec
     # Noise or a lossy encoding makes another model of the same weights.
-    is_exact = state.settings.noise is None and spec.compression.updates == spec.compression.model == "None"
-    if not (is_exact and state.settings.has_script and len(attempt.restored_rounds) == 1):
-        return 0
+    update_encodings = {state.job.over(scheme).spec.compression.updates for scheme in spec.server.ports}
+    is_exact = state.settings.noise is None and {*update_encodings, spec.compression.model} == {"None"}
     (named,) = attempt.restored_rounds
-    return named if named < attempt.round else 0
+    return named if is_exact and named < attempt.round else 0
 
 
 def excludes_update(state: State, event: UpdateArrived) -> bool:

@@ -85,10 +85,14 @@ class KeptObjects:
     """The checkpoints of the objects in ``keep``. Raises ScriptError if one of them cannot be saved.
 
     Of several ranks, the first one saves its objects, and the default generators of each.
+
+    Attributes:
+        model_digests: Of each global model that the script's loop has loaded, by round. Checkpoints have them too.
     """
 
     def __init__(self, keep: Sequence[Any]) -> None:
         self._keep = list(keep)
+        self.model_digests: dict[int, bytes] = {}
         # A checkpoint stores these, and is refused if they differ. So the classes that trainers keep cannot be renamed.
         self._type_names = [type(kept).__name__ for kept in self._keep]
         self._accesses = [_make_state_access(kept) for kept in self._keep]
@@ -122,7 +126,13 @@ class KeptObjects:
         tensors = TensorWriter()
         pickles = self._pickle_states(tensors)
         generators = client.gather(default_generator_states())
-        saved = {"position": tuple(position), "kinds": self._type_names, "pickles": pickles, "by_rank": generators}
+        saved = {
+            "position": tuple(position),
+            "kinds": self._type_names,
+            "pickles": pickles,
+            "by_rank": generators,
+            "model_digests": self.model_digests,
+        }
 
         def save() -> None:
             if client.rank > 0:
@@ -163,6 +173,7 @@ class KeptObjects:
     def restore(self, folder: Path, client: ClientLink) -> None:
         saved = self._read(folder)
         self._restore_objects(self._order, saved, folder, client)
+        self.model_digests = saved.get("model_digests", {})  # 0.7.0 has none
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
 

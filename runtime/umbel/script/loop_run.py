@@ -63,7 +63,6 @@ class LoopRun(ScriptRun):
         self._pending_restore: PendingRestore | None = None
         self._top_checkpoint: Path | None = None  # a checkpoint from which the next round can begin
         self._body_has_ended = False  # the body of the script's loop has run to its end for the current item
-        self._round_by_digest: dict[bytes, int] = {}  # of each global model that this process has loaded
 
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
@@ -223,10 +222,11 @@ class LoopRun(ScriptRun):
     def _end_round(self, current: ScriptRound, metrics: Mapping[str, float]) -> None:
         self._restore_if_pending()
         super()._end_round(current, metrics)
-        self._round_by_digest[self._model.loaded_digest] = self._loaded_round
+        self._kept.model_digests[self._loaded_round] = self._model.loaded_digest
 
     def _describe_closing(self, trained: Trained) -> Trained:
-        return trained._replace(restored_round=self._round_by_digest.get(self._model.weights.digest(), 0))
+        round_by_digest = {digest: number for number, digest in self._kept.model_digests.items()}
+        return trained._replace(restored_round=round_by_digest.get(self._model.weights.digest(), 0))
 
     def _restore_if_pending(self) -> None:
         if self._pending_restore:
