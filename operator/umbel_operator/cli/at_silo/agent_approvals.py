@@ -58,7 +58,7 @@ def pending(everything: bool, new: bool, **where: Any) -> None:
     """List the requests that wait for your approval, and the jobs that the site file refuses."""
     if everything and new:
         raise CliError("--all and --new: give only one of them")
-    state = AgentState.of(**where)
+    state = AgentState.of(**where, quiet=new)  # cron mails what goes to stderr too
     known = stored_requests(state)
     listed = [
         ListedRequest(request, stored, status)

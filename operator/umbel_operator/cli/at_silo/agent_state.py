@@ -103,13 +103,17 @@ class AgentState:
         kubeconfig: Path | None = None,
         namespace: str = "",
         context: str | None = None,
+        *,
+        quiet: bool = False,
     ) -> AgentState:
-        """Takes the options, and without a site file looks for the agent. Raises SiteError or CliError."""
+        """Takes the options. Without a site file it looks for the agent, and unless ``quiet`` says which it has found.
+        Raises SiteError or CliError."""
         of_clusters = {"--kubeconfig": kubeconfig, "--context": context, "--namespace": namespace}
         if site_file is not None:
             site = load(site_file)
         else:
-            found = find_agent(backend, state_dir, kubeconfig, namespace, context)
+            find = _find if quiet else find_agent
+            found = find(backend, state_dir, kubeconfig, namespace, context)
             site = found.site
             state_dir = found.state_dir or state_dir
             namespace = found.namespace
