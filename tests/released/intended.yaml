@@ -14,12 +14,6 @@
       lines:
         - "+ umbel-silo: Role umbel-agent may delete pods"
   behavior:
-    - &readiness
-      reason: >-
-        A wrong result. The probe gave healthy servers Warning events, and their Services never heeded it. A running
-        server keeps it.
-      lines:
-        - "- server's pod: has a readinessProbe"
     - reason: >-
         0.7.0 made a job user 0 under rootless podman, to save a copy of each image. That was no valid reason, but going
         back would change the user a second time.
@@ -64,7 +58,6 @@ b9f42743:  # 0.7.0
       lines:
         - "- umbel-silo: Role umbel-agent may create pods"
   behavior:
-    - *readiness
     - reason: Undoes a cell of several words, which shifted the columns of kubectl, and the loss of a field.
       lines:
         - "- job of a script, *: Round reads 'N of at most N'"

@@ -58,8 +58,8 @@ def stateful_set(job: JobIdentity, spec: FederatedJob, settings: HubSettings, re
 
 
 def earlier_stateful_sets(made: Object, manifest: FederatedJob) -> list[Object]:
-    """Returns the StatefulSet as earlier versions made it: with a readiness probe, and before that also without
-    defaults for the resources that a job leaves open."""
+    """Returns the StatefulSet as earlier versions made it: with a readiness probe that asks the server, and before
+    that also without defaults for the resources that a job leaves open."""
     probe = {"httpGet": {"path": "/healthz", "port": PLAIN}, "periodSeconds": 2, "timeoutSeconds": 5}
     probed = _with_container_fields(made, {"readinessProbe": probe})
     said = manifest.spec.server.resources.model_dump(mode="json", exclude_defaults=True)
@@ -141,8 +141,9 @@ def _container(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) 
             {"name": "admin", "containerPort": ADMIN},
             {"name": "metrics", "containerPort": PLAIN},
         ],
-        # There is no readiness probe. It would fail while a healthy server starts and stops, each time with a Warning
-        # event, and a Service has no other pod to choose.
+        # The pod is ready while it runs, since a Service has no other one to choose. Asking the server would give a
+        # Warning event whenever it starts or stops, and some clusters admit no pod without this probe.
+        "readinessProbe": {"exec": {"command": ["true"]}, "periodSeconds": 60, "timeoutSeconds": 30},
         "livenessProbe": {
             "httpGet": {"path": "/healthz", "port": PLAIN},
             # Reading the model may take that long. With the spool, a checkpoint can have hundreds of gigabytes.

@@ -118,13 +118,13 @@ def test_a_running_server_keeps_its_readiness_probe_until_it_is_stopped() -> Non
     world = started()
     made = stateful_set()
     (probed,) = made["spec"]["template"]["spec"]["containers"]
-    assert "readinessProbe" not in probed
+    assert "exec" in probed["readinessProbe"]
     probed["readinessProbe"] = {"httpGet": {"path": "/healthz", "port": 9090}, "periodSeconds": 2, "timeoutSeconds": 5}
     world.do(Apply(stamped(made)))
     assert world.plan().actions == ()
     world.change(suspend=True)
     world.settle()
-    assert "readinessProbe" not in world.one("StatefulSet")["spec"]["template"]["spec"]["containers"][0]
+    assert "exec" in world.one("StatefulSet")["spec"]["template"]["spec"]["containers"][0]["readinessProbe"]
 
 
 def test_the_pod_names_no_user_if_the_cluster_chooses_users() -> None:
