@@ -30,8 +30,6 @@ from manifests import job_manifest, silo_entries
 from safetensors.numpy import load_file
 
 import umbel
-from umbel.client.channel.process import Process
-from umbel.client.channel.requests import ClientSetup
 from umbel.client.usercode.request_loop import serve
 from umbel.common.processes.child import StartedProcess
 from umbel.job import load, resolve
@@ -48,6 +46,8 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.registry import transport_for
 
 try:
+    from umbel.client.channel.process import Process
+    from umbel.client.channel.requests import ClientSetup
     from umbel.client.connection.training_member import TrainingMember
     from umbel.client.privacy.protection import Protection
     from umbel.client.work.user_code import UserCode
@@ -55,7 +55,9 @@ try:
 except ModuleNotFoundError:  # release 0.6.0
     from umbel.client.protection import Protection
     from umbel.client.training_member import TrainingMember
+    from umbel.client.usercode.process import Process
     from umbel.client.usercode.remote import UserCode
+    from umbel.client.usercode.requests import ClientSetup
     from umbel.server.storage.checkpoint import CheckpointStore
 
 HUGE = 2.0**80
