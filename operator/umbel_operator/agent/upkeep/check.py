@@ -20,6 +20,7 @@ from umbel_operator import kube
 from umbel_operator.agent.backends.kubernetes import datasets
 from umbel_operator.agent.backends.kubernetes.manifests import Outlet
 from umbel_operator.agent.backends.selection import route_fault
+from umbel_operator.agent.confinement.in_pod import probe_warning
 from umbel_operator.agent.decisions.joining import JoinError
 from umbel_operator.agent.join import credentials
 from umbel_operator.agent.join.client import skew_fault
@@ -32,6 +33,7 @@ from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.storage.membership import MembershipStore
 from umbel_operator.agent.trials.on_demand import check_sources
 from umbel_operator.agent.upkeep.containers import check_containers
+from umbel_operator.agent.values.federatedclient import SILO
 from umbel_operator.joining import is_cluster_name
 from umbel_operator.kube.kubeconfig import AccessError, in_pod
 from umbel_operator.tunnel import dial, password_guard, protocol
@@ -303,6 +305,16 @@ def _is_ready(pod: kube.Object) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
     ready = any((entry["type"], entry["status"]) == ("Ready", "True") for entry in conditions)
     return ready and "deletionTimestamp" not in pod["metadata"]
+
+
+async def list_probe_warnings(silo: kube.Kube, namespace: str, site: SiteFile) -> list[str]:
+    """Returns what the probes of the silo's present pods have warned of, such as entries that a job cannot read."""
+    try:
+        pods = await silo.list(kube.POD, namespace, selector=f"{SILO}={site.silo}")
+    except (kube.ApiError, AccessError):  # a check of the volumes needs no right to list pods
+        return []
+    warnings = {pod["metadata"]["name"]: probe_warning(pod.get("status") or {}) for pod in pods}
+    return [f"warning about the dataset of pod {name}: {warning}" for name, warning in warnings.items() if warning]
 
 
 async def secrets(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[CheckResult]:

@@ -184,7 +184,9 @@ async def _check(silo: check.CheckedAgent, agents: list[check.CheckedAgent]) -> 
         click.echo("the hub: not checked; for that, leave out --volumes")
     codes.append(_show(await check.resources(silo)))
     if silo.cluster is not None and any(dataset.claims for dataset in silo.site.datasets.values()):
-        click.echo("the files on the volumes: not checked; `umbel agent try` counts those that a job cannot read")
+        for warning in await check.list_probe_warnings(silo.cluster, silo.namespace, silo.site):
+            click.echo(warning)
+        click.echo("the files on the volumes: not checked now; each job's pod does that, and so does `umbel agent try`")
     return max(codes)
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 import yaml
+from click.testing import CliRunner
 from commands import umbel
 from unit.operator.agent.shown_manifests import manifest
 from unit.operator.api_fake import Api
@@ -173,7 +174,18 @@ def test_check_of_a_file_uses_kubectls_cluster_outside_a_pod(
     (site := tmp_path / "site.yaml").write_text("{silo: a, policy: {images: ['*']}, datasets: {ct: {volumeClaim: ct}}}")
     check = ("agent", "check", "--site", site, "--backend", "kubernetes", "--volumes", "-n", "umbel")
     cluster.put("PersistentVolumeClaim", "ct", "umbel", status={"phase": "Bound"})
-    assert "dataset ct: good" in umbel(*check)
+    probe = {"name": "probe", "state": {"terminated": {"message": "read-only\nwarning: 7 entries cannot be read"}}}
+    cluster.put("Pod", "study-0", "umbel", labels={"umbel.dev/silo": "a"}, status={"initContainerStatuses": [probe]})
+    said = umbel(*check)
+    assert "dataset ct: good" in said
+    assert "pod study-0: 7 entries cannot be read\nthe files on the volumes: not checked now" in said
+
+
+def test_cron_is_not_told_which_agent_was_found(tmp_path: Path) -> None:
+    ran(tmp_path, "north")
+    assert "silo north, in" in CliRunner().invoke(agent, ["pending"]).output
+    done = CliRunner().invoke(agent, ["pending", "--new"])
+    assert (done.exit_code, done.output) == (0, "")
 
 
 def test_an_agent_that_was_found_is_not_doubted(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
