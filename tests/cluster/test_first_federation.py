@@ -222,6 +222,7 @@ def test_ten_commands_give_the_model_of_umbel_run(
     assert list(np.sign(weight)) == [1, -1, 1]
     assert weight.tobytes() == load_file(by_umbel_run(study, rows))["weight"].tobytes()
     check_that_an_edit_is_reviewed(node, release, hub, terminals)
+    assert node.kubectl("get", "events", "--field-selector=type=Warning,involvedObject.name=study-server-0") == ""
 
 
 def check_that_an_edit_is_reviewed(

@@ -123,9 +123,9 @@ def test_an_adapters_alpha_is_in_every_file(how: Any, tmp_path: Path, monkeypatc
         with warnings.catch_warnings(record=True, action="always") as caught:
             umbel.torch.load(adapted(lora_alpha=8), file)
         assert "lora_alpha is 8, but was 32" in str(caught[-1].message)
-    folder = run.export("served")
-    loss = evaluate_without_umbel(folder, "loss(model).item()", f"{NETWORK}base = base()")
-    assert loss == pytest.approx(metric_on_card(folder, "loss"), rel=1e-5)
+    for folder in (run.export("served"), run.export("merged", merge=True)):
+        loss = evaluate_without_umbel(folder, "loss(model).item()", f"{NETWORK}model = base = base()")
+        assert loss == pytest.approx(metric_on_card(folder, "loss"), rel=1e-5)
 
     Path("alpha.json").write_text("8")
     with pytest.raises(umbel.UmbelError, match="lora_alpha is 8, but was 32"):
