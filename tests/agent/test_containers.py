@@ -231,6 +231,7 @@ def test_from_an_invitation_to_the_comparison(
         page = " ".join(agent.ask("show", "halving").split())
         assert "Its disk space is not limited, and SELinux does not confine it. It has no network, not even DNS" in page
         assert "dataset good read-only, with every mount below: /data" in page
+        assert "This job's own containers" in page
 
 
 def runner_of(agent: Agent) -> int:

@@ -1,4 +1,4 @@
-"""The latest findings of each dataset, in `confinement/` of the agent's state directory."""
+"""The latest findings of each dataset, and all those of each job, in `confinement/` of the agent's state directory."""
 
 from __future__ import annotations
 
@@ -13,10 +13,12 @@ from pydantic import BaseModel, TypeAdapter
 from umbel.common import files
 from umbel_operator.agent.confinement.findings import ADDED, MOUNTS, Finding, Promises, judge
 from umbel_operator.agent.confinement.probe_report import MAX_BYTES, ProbeReport
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.printable import printable
 from umbel_operator.names import short_hash
 
 FOLDER = "confinement"
+OF_JOBS = f"{FOLDER}/jobs"  # has a folder for each client, which outlasts the client's own of that name
 SLURM_REPORT = "state/umbel-probe.json"  # in a client's folder, until the agent collects it
 WIDTH = 110
 
@@ -35,10 +37,27 @@ class ProbeResult(BaseModel, frozen=True):
         except (OSError, ValueError):
             return None
 
-    def keep(self, state_dir: Path) -> None:
-        """Raises OSError."""
-        file = _file_of(state_dir, self.promises.dataset)
-        file.parent.mkdir(mode=0o700, exist_ok=True)
+    @classmethod
+    def of_job(cls, state_dir: Path, owner: Owner) -> list[ProbeResult]:
+        """Returns each different result with which the job's client was started, the earliest first."""
+        results = []
+        for file in (state_dir / OF_JOBS / owner.folder).glob("*.json"):
+            with contextlib.suppress(OSError, ValueError):
+                results.append(cls.model_validate_json(file.read_bytes()))
+        return sorted(results, key=lambda result: result.time)
+
+    def keep(self, folder: Path) -> None:
+        """Stores the result of the client, the trial or the check that has this folder. Raises OSError."""
+        state_dir = folder.parents[1]
+        self._write(_file_of(state_dir, self.promises.dataset))
+        if folder.parent.name == "clients":
+            # Named by its content, so that no later start replaces it, and an equal start adds nothing.
+            file = state_dir / OF_JOBS / folder.name / f"{short_hash(self.model_dump_json(exclude={'time'}))}.json"
+            if not file.exists():
+                self._write(file)
+
+    def _write(self, file: Path) -> None:
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         files.write_private(file, self.model_dump_json(indent=1).encode())
 
     def messages(self, *verdicts: str) -> list[str]:
@@ -104,7 +123,7 @@ def collect_from_slurm(folder: Path) -> list[str]:
         return ["the probe's report is not understood; check that the image is one of `umbel build`"]
     result = ProbeResult(time=time, promises=promises, findings=judge(report, promises))
     with contextlib.suppress(OSError):  # a full disk must not keep the agent from stopping clients
-        result.keep(folder.parents[1])
+        result.keep(folder)
     return result.messages("REFUSED", "FAULT", "warning")
 
 

@@ -244,7 +244,7 @@ def describe_remains(storage: FolderStorage, site: SiteFile) -> Iterator[str]:
     if (directory.path / "alone").is_dir():
         yield f"the results and models of trials, in {directory.path / 'alone'}"
     if (directory.path / probe_result.FOLDER).is_dir():
-        yield f"the probe's latest tables, in {directory.path / probe_result.FOLDER}"
+        yield f"the probe's tables, in {directory.path / probe_result.FOLDER}"
     if directory.all():
         yield f"the retained state of jobs, in {directory.path / 'clients'}"
     if site.container is not None:

@@ -13,6 +13,7 @@ from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.confinement.in_pod import probe_end
+from umbel_operator.agent.confinement.probe_result import ProbeResult
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage import audit_record
 from umbel_operator.agent.storage.directory import STATE
@@ -26,6 +27,7 @@ from umbel_operator.agent.trials.trial import Trial
 from umbel_operator.agent.upkeep import stopping
 from umbel_operator.agent.upkeep.confinement import latest_result
 from umbel_operator.agent.upkeep.uninstall import UninstallOrder, uninstall_from_cluster, uninstall_from_machine
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.federatedclient import JOB_UID, SILO
 from umbel_operator.agent.values.request import ApprovalRequest
 
@@ -50,7 +52,8 @@ class Workloads(Protocol):
         ...
 
     async def latest_confinement(self, request: ApprovalRequest, *, exists: bool) -> str:
-        """Returns what the probe has last seen of the request's dataset, or "". ``exists``: whether its job does."""
+        """Returns what the probe has seen in the job's containers, or else last of its dataset, or "". ``exists``:
+        whether the job does."""
         ...
 
     async def uninstall(self, order: UninstallOrder) -> None:
@@ -91,6 +94,10 @@ class MachineWorkloads:
         return await on_machine.run_as_process(trial, folder)
 
     async def latest_confinement(self, request: ApprovalRequest, *, exists: bool) -> str:
+        owner = Owner(request.name, request.job, request.namespace, request.uid)
+        of_job = ProbeResult.of_job(self.storage.folder, owner) if exists else []
+        if of_job:
+            return "\n".join(["This job's own containers:", *(result.table() for result in of_job)])
         result = latest_result(self.site, self.storage.folder, request.dataset)
         return result.table() if result else ""
 

@@ -78,6 +78,9 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
     status = f"The audit record last has it as {entry['audit']} ({entry['reason']}), at {entry['time']}."
     ends = (one for one in known.recorded if one["audit"] == entries.ENDED and one["uid"] == request.uid)
     status += next((f" It has ended, as recorded at {end['time']}." for end in ends), "")
+    last = [one for one in known.recorded if entries.subject_of(one) == entries.subject_of(entry)][-1]
+    if last["audit"] == entries.GONE:
+        status += f" Its client was removed, as recorded at {last['time']}."
     return status, entry["detail"] if entry["audit"] == entries.REFUSED else ""
 
 

@@ -85,8 +85,7 @@ def _probe_all(site: SiteFile, state_dir: Path, image: str) -> tuple[int, str]:
 
 
 def latest_confinement(state: AgentState, request: ApprovalRequest, *, exists: bool) -> str:
-    """Returns what the probe has last seen of the request's dataset; "" if that is not known. In a cluster, only the
-    pod of a job that ``exists`` has it."""
+    """Returns `Workloads.latest_confinement`, or "" if this user may not look."""
     try:
         return state.act(lambda workloads: workloads.latest_confinement(request, exists=exists))
     except CliError:  # whoever only approves jobs may not list pods

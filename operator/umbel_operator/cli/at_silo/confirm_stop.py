@@ -32,7 +32,7 @@ def confirm_stop(requests: Sequence[ApprovalRequest], state: AgentState, timeout
     if still_running is None:
         click.echo(f"umbel: your answer is recorded, but {NOT_CONFIRMED}", err=True)
     elif still_running:
-        remedy = "run `umbel agent deny` again, after ending an agent that hangs"
+        remedy = "unless somebody has approved it since, end an agent that hangs, and run `umbel agent deny` again"
         click.echo(
             f"umbel: your answer is recorded, but this still runs: {'; '.join(still_running)}; {remedy}", err=True
         )

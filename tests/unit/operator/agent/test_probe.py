@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import json
 import os
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -34,7 +35,10 @@ from umbel_operator.agent.confinement.findings import Promises, find_leaked_vari
 from umbel_operator.agent.confinement.in_pod import with_probe
 from umbel_operator.agent.confinement.probe_report import ProbeReport, probe_command
 from umbel_operator.agent.confinement.probe_result import SLURM_REPORT, ProbeResult, collect_from_slurm
+from umbel_operator.agent.storage.in_folder import FolderStorage
 from umbel_operator.agent.upkeep.confinement import latest_result
+from umbel_operator.agent.upkeep.workloads import MachineWorkloads
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.federatedclient import ServerAddress
 from umbel_operator.agent.values.request import request_of
 
@@ -160,9 +164,22 @@ def test_a_result_stands_only_for_the_site_file_that_was_probed(
 ) -> None:
     promises = Promises(engine="podman", image="i", dataset="ward", paths=probe.Paths([], []), has_network=False)
     promises = promises.model_copy(update={"site_command": ("podman",), "site_files": ("/srv/ward",)})
-    ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=[]).keep(tmp_path)
+    ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=[]).keep(tmp_path / "trials/a")
     site = site_file(datasets={"ward": {"path": "/srv/ward"} | dataset}, process={"container": {"options": options}})
     assert (latest_result(site, tmp_path, "ward") is not None) == is_shown
+
+
+async def test_a_job_keeps_each_of_its_tables_whatever_is_probed_later(tmp_path: Path) -> None:
+    promises = Promises(engine="podman", image="i", dataset="named", paths=probe.Paths([], []), has_network=False)
+    own = f"clients/{Owner.of(client()).folder}"
+    starts = [(own, "/srv/staff"), (own, "/srv/staff"), (own, "/srv/ward"), ("confinement/check", "/srv/empty")]
+    for day, (folder, path) in enumerate([*starts, ("clients/another", "/srv/other")], 1):
+        seen = promises.model_copy(update={"site_files": (path,)})
+        time = datetime.datetime(2026, 3, day, tzinfo=datetime.UTC)
+        ProbeResult(time=time, promises=seen, findings=[]).keep(tmp_path / folder)
+    workloads = MachineWorkloads(FolderStorage(tmp_path), site_file())
+    shown = await workloads.latest_confinement(request_of(client()), exists=True)
+    assert re.findall(r"2026-\S+|/srv/\w+", shown) == ["2026-03-01", "/srv/staff", "2026-03-03", "/srv/ward"]
 
 
 def test_the_data_owner_is_told_of_a_writable_volume() -> None:

@@ -205,6 +205,8 @@ def test_a_job_that_nobody_was_asked_about_comes_from_the_audit_record(tmp_path:
     )
     shown = silo.command("show", "digits")
     assert [it in shown for it in (request.fingerprint, "| ada", "last has it as allowed")] == [True] * 3
+    asyncio.run(audit_record.append(RecordFolder(silo.state), [{"audit": "gone", "name": request.name}]))
+    assert "Its client was removed" in " ".join(silo.command("show", "digits").split())
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ REMEDIES = {  # by a pattern in the engine's output; the first that matches coun
         "process.container.options"
     ),
 }
-FOR_A_START = "check process.container in the site file, and that the image is one of `umbel build`"
+FOR_A_START = "check process.container in the site file, the engine's settings, and that `umbel build` made the image"
 FOR_A_PULL = "the job's author has to push it, or this machine's administrator has to log the engine in"
 FOR_A_LOADED_IMAGE = (
     "An image that came by `save` and `load` has lost its digest: give its ID in process.container.images"

@@ -273,7 +273,7 @@ class Runner:
         rows = findings.judge(full_report, promises, leaked, self._outside)
         result = ProbeResult(time=datetime.datetime.now(datetime.UTC), promises=promises, findings=rows)
         if self._state_dir is not None and promises.dataset:
-            result.keep(self._state_dir)
+            result.keep(self._folder)
         return result
 
     def _start_relay(self, listener: socket.socket) -> list[str]:
