@@ -155,6 +155,18 @@ def test_a_failed_check_spends_no_invitation(hub: Hub, silo: str, hospital: Hosp
     assert "TokenUsed" in refusal()
 
 
+def test_a_restart_from_another_shell_loses_no_proxy(hospital: Hospital, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    assert hospital.join("--cron").returncode == 0
+    running = hospital.agents()
+    monkeypatch.delenv("no_proxy")
+    refused = hospital.run(UMBEL, "agent", "service", "--cron", "--start")
+    assert (refused.returncode, hospital.agents()) == (2, running)
+    assert "would lose no_proxy" in refused.stderr
+    assert "no longer has no_proxy" in hospital.run(UMBEL, "agent", "service", "--cron").stdout
+    assert hospital.run(UMBEL, "agent", "service", "--cron", "--start").returncode == 0
+
+
 def test_the_service_of_a_removed_silo_does_not_stay(hub: Hub, silo: str, hospital: Hospital) -> None:
     assert hospital.run(UMBEL, "agent", "join", hospital.bundle).returncode == 0
     hub.umbel("silo", "remove", silo)

@@ -167,6 +167,7 @@ def _join_unless_joined(store: FileStore, bundle: Bundle) -> None:
     stored = asyncio.run(store.load())
     if stored is not None and stored.joined and stored.token_hash == hashed(bundle.token):
         click.echo(f"silo {stored.silo} has joined the hub at {stored.url} already")
+        click.echo("if the hub has removed it since, it needs a new invitation")
     else:
         _join(store, bundle)
 

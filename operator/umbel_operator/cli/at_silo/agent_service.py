@@ -59,12 +59,17 @@ class AgentService:
     def manager(self) -> ServiceManager:
         return CronManager(self.folder) if self.cron else SystemdManager(self.silo)
 
+    @property
+    def text(self) -> str:
+        """The unit or the script, with this shell's variables."""
+        words = [sys.executable, "-m", "umbel", "agent", "run", *self.options]
+        return service.script(words, _environment()) if self.cron else service.unit(self.silo, words, _environment())
+
     def write(self, path: Path) -> Callable[[str], None]:
         """Writes the unit or the script. Returns the function that prints further messages."""
-        words = [sys.executable, "-m", "umbel", "agent", "run", *self.options]
         if self.cron:
-            return _write(path, service.script(words, _environment()), 0o700)
-        say = _write(path, service.unit(self.silo, words, _environment()), 0o600)
+            return _write(path, self.text, 0o700)
+        say = _write(path, self.text, 0o600)
         new_groups = ", ".join(map(str, sorted(installed_service.groups_that_systemd_lacks())))
         if new_groups:
             remedy = f"reboot, or have root run: systemctl restart user@{os.getuid()}"
@@ -72,7 +77,8 @@ class AgentService:
         return say
 
     def check(self) -> None:
-        """Raises CliError if the service could not be started, or would be the agent's second. Changes nothing."""
+        """Raises CliError if the service could not be started, would be the agent's second, or would lose a setting
+        such as its proxy. Changes nothing."""
         manager = self.manager
         installed = installed_service.service_files(self.silo, self.folder)
         for other in (file for file in installed if file != manager.file):
@@ -84,8 +90,12 @@ class AgentService:
             raise CliError(f"{manager.file}: is the service of another state directory; give that one, or add --cron")
         try:
             manager.check()
-        except ServiceError as error:
+            before = manager.file.read_text(errors="replace") if installed else ""
+        except (ServiceError, OSError) as error:
             raise CliError(str(error)) from None
+        for loss in _describe_losses(before, self.text):
+            writing_command = "`umbel agent service --cron`" if self.cron else "`umbel agent service`"
+            raise CliError(f"{manager.file}: would lose {loss}. To drop them, first run {writing_command}")
 
     def start(self) -> None:
         """Starts or restarts the agent, and waits for its heartbeat. A new service that does not get that far is
@@ -211,13 +221,19 @@ def _write(path: Path, text: str, mode: int) -> Callable[[str], None]:
         raise CliError(f"{path}: cannot be written ({error.strerror}); name another file with -o") from error
     say = partial(click.echo, err=is_special(path))
     say(f"wrote {path}")
+    for loss in _describe_losses(before, text):
+        say(f"warning: it no longer has {loss}")
+    return say
+
+
+def _describe_losses(before: str, text: str) -> Iterator[str]:
+    """Yields the variables and the options that only the earlier unit or script has, and how to keep them."""
     lost = ", ".join(sorted(_variables(before) - _variables(text)))
     if lost:
-        say(f"warning: it no longer has {lost}; to keep them, set them in this shell and run this command again")
+        yield f"{lost}; to keep them, set them in this shell and run this command again"
     lost = ", ".join(option for option in HAND_GIVEN if f"{option}=" in before and f"{option}=" not in text)
     if lost:
-        say(f"warning: it no longer has {lost}; to keep them, give them to `umbel agent service`")
-    return say
+        yield f"{lost}; to keep them, give them to `umbel agent service`"
 
 
 def _variables(text: str) -> set[str]:

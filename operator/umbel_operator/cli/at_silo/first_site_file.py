@@ -51,7 +51,7 @@ def default_site_file(silo: str) -> Path:
 def compose(silo: str, data: Sequence[str], images: Sequence[str], program: str) -> tuple[str, SiteFile]:
     """Returns the file's text, and what it says. Raises CliError for a wrong option."""
     for pattern in images:
-        if pattern.startswith("/") or not any(sign in pattern for sign in "@*"):
+        if pattern.startswith("/") or "://" in pattern or not any(sign in pattern for sign in "@*"):
             remedy = "jobs name images by digest, so write it like 'images.example.org/study@*'"
             raise CliError(f"--images {pattern}: matches no job's image; {remedy}")
     paths = _parse_datasets(data)

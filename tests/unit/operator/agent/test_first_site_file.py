@@ -62,6 +62,7 @@ def test_names_and_paths_stay_text(name: str, folder: str, tmp_path: Path) -> No
         ((*BOTH, *DATA), "there is another dataset patients"),
         ((*DATA, "--images", "images.example.org/study"), "matches no job's image"),
         ((*DATA, "--images", "/study@*"), "matches no job's image"),
+        ((*DATA, "--images", "https://images.example.org/study@*"), "matches no job's image"),
         ((*DATA, "--images", "a b*"), "--images: "),
         ((*BOTH, "--container", "lxc"), "--container: "),
         ((*BOTH, "--container", "/none/podman"), "To use another engine, name it in --container"),
