@@ -12,6 +12,7 @@ MANAGED_BY = "app.kubernetes.io/managed-by"
 JOB = f"{PREFIX}/job"
 JOB_NAMESPACE = f"{PREFIX}/job-namespace"
 JOB_UID = f"{PREFIX}/job-uid"
+RETAINED = f"{PREFIX}/retained"  # a label of the state that a deleted job has left in a silo
 SILO = f"{PREFIX}/silo"
 COMPONENT = f"{PREFIX}/component"
 DIGEST = f"{PREFIX}/digest"  # annotation: the digest of the object as it was applied

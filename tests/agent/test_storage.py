@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import io
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -63,15 +64,17 @@ def read_claim(folder: Path, api: kube.Kube, claim: volume_reader.VolumeClaim, c
     return read_volume_folder(folder, api, claim, words)
 
 
-async def add_client(storage: Storage, job: FederatedClient, folder: Path, log: bytes) -> Path:
+async def add_client(storage: Storage, job: FederatedClient, folder: Path, log: bytes, retained: bool = False) -> Path:
     """Leaves what a client would, and returns its state."""
     if isinstance(storage, FolderStorage):
         own = storage.directory.folder(Owner.of(job))
         own.parent.mkdir(exist_ok=True)
-        directory.make(own, Owner.of(job), b"key")
+        directory.make(own, replace(Owner.of(job), retained=retained), b"key")
         (own / "client.log").write_bytes(log)
         return own / "state"
-    claim = await storage.api.create(state_volume(job, storage.site, storage.namespace))
+    claim = state_volume(job, storage.site, storage.namespace)
+    claim["metadata"]["labels"] |= {"umbel.dev/retained": "true"} if retained else {}
+    await storage.api.create(claim)
     state = folder / claim["metadata"]["name"]
     (state / kept_log.CLIENT).parent.mkdir(parents=True)
     (state / kept_log.CLIENT).write_bytes(log)
@@ -177,3 +180,13 @@ async def test_the_uid_chooses_among_jobs_of_one_name(storage: Storage, tmp_path
         await storage.client_files(ClientChoice("digits")).copy_log(log)
     await storage.client_files(ClientChoice("digits", "b", "trusted")).copy_log(log)
     assert log.getvalue() == b"bbbb2222"
+
+
+async def test_a_job_that_exists_comes_before_deleted_ones_of_its_name(storage: Storage, tmp_path: Path) -> None:
+    for uid in ("aaaa1111", "bbbb2222", "cccc3333"):
+        job = client(job={"name": "digits", "namespace": "default", "uid": uid})
+        await add_client(storage, job, tmp_path, uid.encode(), retained=uid != "bbbb2222")
+    log = io.BytesIO()
+    for uid in ("", "c"):
+        await storage.client_files(ClientChoice("digits", uid, "trusted")).copy_log(log)
+    assert log.getvalue() == b"bbbb2222cccc3333"

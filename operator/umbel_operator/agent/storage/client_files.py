@@ -42,14 +42,18 @@ class ClientChoice:
     uid: str = ""
     image: str = ""
 
-    def pick(self, by_uid: Mapping[str, Found], where: str) -> Found:
-        """Returns the one that is meant, of those that have the job's name. Raises CliError."""
+    def pick(self, by_uid: Mapping[str, Found], where: str, is_retained: Callable[[Found], bool]) -> Found:
+        """Returns the one that is meant, of those that have the job's name. Without a uid, a job that still exists
+        comes before the retained state of deleted ones. Raises CliError."""
         found = sorted(uid for uid in by_uid if uid.startswith(self.uid))
         if not found:
             remedy = (
                 "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState"
             )
             raise NoClientState(f"{self.job}: no state of this job in {where}; {remedy}")
+        existing = [uid for uid in found if not is_retained(by_uid[uid])]
+        if len(existing) == 1 and not self.uid:
+            return by_uid[existing[0]]
         if len(found) > 1:
             listed = ", ".join(uid[:8] for uid in found)
             raise CliError(f"{self.job}: several jobs had that name: {listed}; name one with --uid")
@@ -105,11 +109,15 @@ class FilesInFolder:
 
     def _find_folder(self) -> Path:
         try:
-            found = {kept.owner.job_uid: kept.folder for kept in self.state.all() if kept.owner.job == self.choice.job}
+            found = {kept.owner.job_uid: kept for kept in self.state.all() if kept.owner.job == self.choice.job}
         except OSError as error:
             kind = NoClientState if isinstance(error, FileNotFoundError) else CliError
             raise kind(f"{self.state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
-        return self.choice.pick(found, str(self.state.path))
+        return self.choice.pick(found, str(self.state.path), lambda kept: kept.owner.retained).folder
+
+
+def _is_retained(claim_metadata: kube.Object) -> bool:
+    return names.RETAINED in claim_metadata["labels"]
 
 
 def _explain_outcome(outcome: Outcome | None) -> str:
@@ -152,7 +160,7 @@ class FilesOnVolume:
         for selector in (self._of_job, of_snapshots):
             for claim in await self.api.list(kube.PVC, self.namespace, selector=selector):
                 by_uid[claim["metadata"]["labels"][names.JOB_UID]] = claim["metadata"]
-        metadata = self.choice.pick(by_uid, f"namespace {self.namespace}")
+        metadata = self.choice.pick(by_uid, f"namespace {self.namespace}", _is_retained)
         if SNAPSHOT_FOR not in metadata["labels"]:
             return ""
         return _explain_outcome(decode_outcome((metadata.get("annotations") or {}).get(OUTCOME, "")))
@@ -189,7 +197,7 @@ class FilesOnVolume:
         """Returns the metadata of the claim with the client's state."""
         claims = [item["metadata"] for item in await self.api.list(kube.PVC, self.namespace, selector=self._of_job)]
         by_uid: dict[str, kube.Object] = {each["labels"][names.JOB_UID]: each for each in claims}
-        return self.choice.pick(by_uid, f"namespace {self.namespace}")
+        return self.choice.pick(by_uid, f"namespace {self.namespace}", _is_retained)
 
     async def _explain_missing_image(self, uid: str) -> CliError:
         """A client's NetworkPolicy is removed with its Deployment. The job's image could then send the volume's content

@@ -30,7 +30,7 @@ NO_TRIAL_MODEL = (
     "image has an Umbel older than 0.7"
 )
 NOT_STARTED = "has not started, and then the agent's own log says why"
-UID = click.option("--uid", default="", help="Prefix of the job's uid, if several jobs had that name.")
+UID = click.option("--uid", default="", help="Prefix of the job's uid, for an earlier job of that name.")
 IMAGE = click.option("--image", default="", help="Image of the pod that reads the volume; the job's by default.")
 
 

@@ -40,7 +40,7 @@ from umbel_operator.agent.values.federatedclient import (
 from umbel_operator.agent.values.plan import ClientPlan, Object
 from umbel_operator.agent.values.snapshot_state import SNAPSHOT_OF
 from umbel_operator.kube.kubeconfig import AccessError
-from umbel_operator.names import AGENT_MANAGER, short_hash
+from umbel_operator.names import AGENT_MANAGER, RETAINED, short_hash
 
 KINDS = {kind.kind: kind for kind in (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK_POLICY, kube.PVC, kube.POD)}
 
@@ -179,7 +179,7 @@ class KubernetesBackend:
         lists = [self._api.list(kind, self._namespace, selector=f"{SILO}={self._silo},{CLIENT}") for kind in kinds]
         lists.append(self._api.list(kube.PVC, self._namespace, selector=f"{SILO}={self._silo},{SNAPSHOT_OF}"))
         by_kind = await _translated(_gather(lists))
-        return [obj for items in by_kind for obj in items if manifests.RETAINED not in obj["metadata"]["labels"]]
+        return [obj for items in by_kind for obj in items if RETAINED not in obj["metadata"]["labels"]]
 
     def _is_ours(self, obj: Object) -> bool:
         """Whether an object belongs to this agent's hub. One without the hub's label does, because earlier versions did

@@ -29,7 +29,6 @@ Object = dict[str, Any]
 
 SERVER = "umbel.dev/server"
 TABLE_DIGEST = "umbel.dev/table-digest"
-RETAINED = "umbel.dev/retained"
 TRIAL_OF = "umbel.dev/trial-of"  # a label of a trial's pod, with its silo
 TMP_SIZE = "10Gi"
 # This does not follow the round's timeout: a client that is told to stop does not finish its epoch, and a silo must be

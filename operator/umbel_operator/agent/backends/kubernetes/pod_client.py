@@ -31,7 +31,7 @@ from umbel_operator.agent.values.managed_client import GOING_SECONDS, Diagnosis,
 from umbel_operator.agent.values.plan import Clocks, Draft, Object
 from umbel_operator.agent.values.snapshot_state import SnapshotState, database_of, with_snapshot
 from umbel_operator.conditions import seconds
-from umbel_operator.names import DIGEST
+from umbel_operator.names import DIGEST, RETAINED
 
 OUTLET_MISSING = "OutletMissing"
 OUTLET_SECONDS = 10.0
@@ -298,20 +298,20 @@ class PodClient:
         claim = self._own(self._objects.volumes)
         if claim is None:
             draft.actions.append(ApplyObject(manifests.state_volume(self._client, self._site, self._namespace)))
-        elif manifests.RETAINED in claim["metadata"].get("labels", {}):
-            labels = {manifests.RETAINED: None}
+        elif RETAINED in claim["metadata"].get("labels", {}):
+            labels = {RETAINED: None}
             draft.actions.append(SetLabels("PersistentVolumeClaim", claim["metadata"]["name"], labels))
 
     def _retain_or_delete(self, volume: Object, draft: Draft) -> None:
         """Leaves a volume alone that was retained before, whatever the site file says now. A claim that never got a
         volume holds nothing to retain."""
         metadata = volume["metadata"]
-        if "deletionTimestamp" in metadata or manifests.RETAINED in metadata.get("labels", {}):
+        if "deletionTimestamp" in metadata or RETAINED in metadata.get("labels", {}):
             return
         if not self._site.retain_state or (volume.get("status") or {}).get("phase") == "Pending":
             draft.actions.append(_delete("PersistentVolumeClaim", volume))
         else:
-            draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {manifests.RETAINED: "true"}))
+            draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {RETAINED: "true"}))
 
     def _own(self, objects: Iterable[Object]) -> Object | None:
         matches = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
