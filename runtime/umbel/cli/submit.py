@@ -155,7 +155,7 @@ def _update_image(manifest: Path, job: FederatedJob, settings: BuildSettings) ->
     image = build_image(manifest, settings)
     click.echo(f"pushed {image}, which is now spec.app.image", err=True)
     if earlier and image != earlier:
-        click.echo("approvals of series and shared trials were for the earlier image, and no longer fit", err=True)
+        click.echo("any series or shared trials were for the earlier image, and no longer fit", err=True)
 
 
 @contextlib.contextmanager

@@ -81,7 +81,7 @@ def what_has_run(job: FederatedJob, measured: ImageMeasurement) -> str:
 
 def remedy_for_code(job: FederatedJob) -> str:
     """Returns what to do if the job's code fails while the image is built."""
-    remedy = "correct the code, or add what it imports to requirements.txt"
+    remedy = "see its error above, and correct the code, or add what it imports to requirements.txt"
     return f"{remedy}; {NO_GPU}" if job.spec.app.script else remedy
 
 

@@ -369,7 +369,7 @@ def test_a_preparation_gets_the_reader_of_tables_and_is_not_called_checked(job: 
     [
         ("prepare: {scaling: true}", "run*pyarrow", "add the line umbel[tables] to requirements.txt"),
         ("model: {initial: {from: Checkpoint, uri: a.safetensors}}", "run*=ls", "has no a.safetensors"),
-        ("seed: 1", "build*--tag", "the build failed: spec.app.client: no timm; correct the code"),
+        ("seed: 1", "build*--tag", "the build failed: spec.app.client: no timm; see its error above, and correct"),
     ],
 )
 def test_what_an_image_lacks_is_named(job: Path, tmp_path: Path, capsys, setting: str, failing: str, said: str) -> None:

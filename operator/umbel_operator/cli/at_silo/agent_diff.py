@@ -50,6 +50,8 @@ def diff_command(job: str, paths: tuple[str, ...], against: str, plain_http: boo
     earlier = None if against else earlier_approval(request, known.answers)
     if same:
         _print([f"The job's image was {approved_by(same)}.", *_command_lines(same, request)])
+        if earlier:
+            _print(["So the following differences are not new."])
     if not against and earlier is None:
         if same:
             return
@@ -71,7 +73,7 @@ def _nothing_reviewed(request: ApprovalRequest) -> str:
     client_image = base.name_published() or base.name_beside(repository)
     return escaped(
         f"nothing has been reviewed: this silo has approved no image of {repository}. To see what the author has added "
-        f"to Umbel's client image, give it as --against {client_image}"
+        f"to Umbel's client image, give it as --against {client_image}, and the path /app for the job's own files alone"
     )
 
 

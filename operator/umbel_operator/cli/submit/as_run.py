@@ -31,6 +31,7 @@ class JobAsRun:
     def __init__(self, presenter: Presenter) -> None:
         self._presenter = presenter
         self._messages: list[str] = []
+        self._warnings: set[str] = set()
         self._last_round = 0
         self._starting_since: float | None = None
 
@@ -38,11 +39,19 @@ class JobAsRun:
         state = job_state(job)
         status = to_status(job)
         if state not in ENDED:  # at the end, the command prints the warnings with the outcome
-            self._tell([*self._describe_waits(job), *(f"warning: {text}" for text in job_screen.warnings(job))])
+            self._warn_once(job)
+            self._tell(list(self._describe_waits(job)))
         elif status.history and status.history[0].round > self._last_round + 1:
             return  # the status has only the last rounds, and the volume will give all of them
         self._last_round = max((record.round for record in status.history), default=self._last_round)
         self._presenter.show(status)
+
+    def _warn_once(self, job: Object) -> None:
+        """A failing client's warning comes and goes with its restarts."""
+        for warning in job_screen.warnings(job):
+            if warning not in self._warnings:
+                self._warnings.add(warning)
+                self._presenter.note(f"warning: {warning}")
 
     def _tell(self, messages: list[str]) -> None:
         for message in messages:
@@ -59,7 +68,8 @@ class JobAsRun:
         if state != reasons.TRAINING and not is_starting:
             yield job_screen.headline(job)
             advice = job_screen.choose_advice(job)
-            if advice not in (job_screen.FOLLOW, job_screen.NEXT[reasons.WAITING_FOR_APPROVAL]):
+            is_in_a_warning = any(advice in warning for warning in self._warnings)
+            if not is_in_a_warning and advice not in (job_screen.FOLLOW, job_screen.NEXT[reasons.WAITING_FOR_APPROVAL]):
                 yield advice.replace("{job}", job["metadata"]["name"])
         absence = find((job.get("status") or {}).get("conditions"), reasons.PROGRESSING).get("message")
         if state == reasons.TRAINING and absence:
