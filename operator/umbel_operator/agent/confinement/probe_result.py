@@ -20,6 +20,7 @@ from umbel_operator.names import short_hash
 FOLDER = "confinement"
 OF_JOBS = f"{FOLDER}/jobs"  # has a folder for each client, which outlasts the client's own of that name
 SLURM_REPORT = "state/umbel-probe.json"  # in a client's folder, until the agent collects it
+MOST_OF_A_JOB = 20  # on Slurm, the job's code could send reports without end
 WIDTH = 110
 
 
@@ -53,7 +54,7 @@ class ProbeResult(BaseModel, frozen=True):
         if folder.parent.name == "clients":
             # Named by its content, so that no later start replaces it, and an equal start adds nothing.
             file = state_dir / OF_JOBS / folder.name / f"{short_hash(self.model_dump_json(exclude={'time'}))}.json"
-            if not file.exists():
+            if not file.exists() and len(list(file.parent.glob("*.json"))) < MOST_OF_A_JOB:
                 self._write(file)
 
     def _write(self, file: Path) -> None:

@@ -13,7 +13,7 @@ from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.confinement.in_pod import probe_end
-from umbel_operator.agent.confinement.probe_result import ProbeResult
+from umbel_operator.agent.confinement.probe_result import MOST_OF_A_JOB, ProbeResult
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage import audit_record
 from umbel_operator.agent.storage.directory import STATE
@@ -97,7 +97,8 @@ class MachineWorkloads:
         owner = Owner(request.name, request.job, request.namespace, request.uid)
         of_job = ProbeResult.of_job(self.storage.folder, owner) if exists else []
         if of_job:
-            return "\n".join(["This job's own containers:", *(result.table() for result in of_job)])
+            cut = f"; only the first {MOST_OF_A_JOB} tables were kept" if len(of_job) >= MOST_OF_A_JOB else ""
+            return "\n".join([f"This job's own containers{cut}:", *(result.table() for result in of_job)])
         result = latest_result(self.site, self.storage.folder, request.dataset)
         return result.table() if result else ""
 

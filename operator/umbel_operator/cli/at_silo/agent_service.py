@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -93,9 +94,10 @@ class AgentService:
             before = manager.file.read_text(errors="replace") if installed else ""
         except (ServiceError, OSError) as error:
             raise CliError(str(error)) from None
-        for loss in _describe_losses(before, self.text):
-            writing_command = "`umbel agent service --cron`" if self.cron else "`umbel agent service`"
-            raise CliError(f"{manager.file}: would lose {loss}. To drop them, first run {writing_command}")
+        losses = ". It would also lose ".join(_describe_losses(before, self.text))
+        if losses:
+            only_writing = shlex.join(["umbel", "agent", "service", *self.options, *["--cron"] * self.cron])
+            raise CliError(f"{manager.file}: would lose {losses}. To drop them all, first run `{only_writing}`")
 
     def start(self) -> None:
         """Starts or restarts the agent, and waits for its heartbeat. A new service that does not get that far is
@@ -228,7 +230,8 @@ def _write(path: Path, text: str, mode: int) -> Callable[[str], None]:
 
 def _describe_losses(before: str, text: str) -> Iterator[str]:
     """Yields the variables and the options that only the earlier unit or script has, and how to keep them."""
-    lost = ", ".join(sorted(_variables(before) - _variables(text)))
+    # systemd sets XDG_RUNTIME_DIR itself, and `service.script` leaves out the one that scripts of 0.6.0 have.
+    lost = ", ".join(sorted(_variables(before) - _variables(text) - {"XDG_RUNTIME_DIR"}))
     if lost:
         yield f"{lost}; to keep them, set them in this shell and run this command again"
     lost = ", ".join(option for option in HAND_GIVEN if f"{option}=" in before and f"{option}=" not in text)

@@ -181,6 +181,11 @@ async def test_a_job_keeps_each_of_its_tables_whatever_is_probed_later(tmp_path:
     shown = await workloads.latest_confinement(request_of(client()), exists=True)
     assert re.findall(r"2026-\S+|/srv/\w+", shown) == ["2026-03-01", "/srv/staff", "2026-03-03", "/srv/ward"]
 
+    for number in range(30):
+        ProbeResult(time=time, promises=promises.model_copy(update={"cpus": number}), findings=[]).keep(tmp_path / own)
+    shown = await workloads.latest_confinement(request_of(client()), exists=True)
+    assert (shown.count("A container with"), "/srv/staff" in shown, "only the first 20" in shown) == (20, True, True)
+
 
 def test_the_data_owner_is_told_of_a_writable_volume() -> None:
     volumes = [{"mountPath": "/cache", "path": "/srv/cache", "readOnly": False}, {"mountPath": "/a", "path": "/srv/a"}]

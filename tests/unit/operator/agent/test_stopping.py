@@ -27,6 +27,7 @@ from unit.operator.agent.silo import client, site_file
 
 from umbel_operator import kube
 from umbel_operator.agent.backends.local import actions
+from umbel_operator.agent.backends.local.actions import RecordFirstStart, carry_out
 from umbel_operator.agent.backends.process import launcher
 from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.approvals import FolderStore
@@ -105,6 +106,7 @@ def test_a_denial_takes_effect_on_a_disk_that_stays_full(small_disk: Path, folde
     with subprocess.Popen(["sh", "-c", 'while :; do printf %4096s; done >"$0" 2>/dev/null', filler]) as filling:
         try:
             wait_for(lambda: not shutil.disk_usage(small_disk).free, "a full disk")
+            assert carry_out(RecordFirstStart(folder, 1.0))  # on Slurm, this can come before the stop
             umbel("agent", "deny", "digits")
         finally:
             filling.kill()

@@ -123,6 +123,14 @@ def record_start(folder: Path, start: ClientStart | None) -> None:
         DiskReserve(state_directory).write_after(error, folder / directory.ATTEMPT, start.text())
 
 
+def _record_first_start(folder: Path, at: float) -> None:
+    """A batch job can start while the disk is full, and is cancelled only after this record."""
+    try:
+        directory.write(folder / directory.BEGUN, repr(at))
+    except OSError as error:
+        DiskReserve(folder.parents[1]).write_after(error, folder / directory.BEGUN, repr(at))
+
+
 def carry_out(action: object) -> bool:
     """Carries out the action and returns True if it is one of this module. Raises OSError."""
     match action:
@@ -139,7 +147,7 @@ def carry_out(action: object) -> bool:
         case RemoveSecrets(folder):
             directory.remove_secrets(folder)
         case RecordFirstStart(folder, at):
-            directory.write(folder / directory.BEGUN, repr(at))
+            _record_first_start(folder, at)
         case RecordStart(folder, start):
             record_start(folder, start)
         case StartSnapshot(folder, dataset, request, earlier):
