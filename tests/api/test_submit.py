@@ -34,6 +34,7 @@ from umbel_operator.kube import Kube
 
 from .author import author_kubeconfig
 from .operator_process import manifest, until
+from .outage import restart_once_noticed
 from .proxy import Cut, Proxy, kubeconfig_for
 
 pytestmark = pytest.mark.api
@@ -192,7 +193,7 @@ def test_a_timeout_ends_only_the_waiting(api: Api) -> None:
 
 
 def test_a_pipeline_waits_through_a_restart_of_the_api_server(
-    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, copying: AsyncMock, capsys: pytest.CaptureFixture[str]
+    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, copying: AsyncMock
 ) -> None:
     written = manifest("unused", ["a", "b", "c"])
     owner = api.client.find("/api/v1/namespaces/default/serviceaccounts/ada") or {}
@@ -208,10 +209,9 @@ def test_a_pipeline_waits_through_a_restart_of_the_api_server(
     with ThreadPoolExecutor() as pool:
         run = pool.submit(job.wait, out=tmp_path / "run", timeout=600)
         assert is_waiting.wait(120)
-        api.restart_apiserver()
+        restart_once_noticed(api)
         complete(api, job.name)
         assert run.result().outcome == "Complete"
-    assert "API server is unavailable" in capsys.readouterr().err
 
 
 def test_a_wrong_role_ends_a_wait_without_any_pause(monkeypatch: pytest.MonkeyPatch) -> None:
