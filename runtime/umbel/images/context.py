@@ -56,7 +56,10 @@ def list_sources(containerfile: Path) -> Iterator[Parts]:
 
 
 def is_let_in(path: Path, rules: Sequence[Rule], *, or_below: bool) -> bool:
-    """Of the rules that match the path, the last counts. ``or_below``: or something in that folder may be let in."""
+    """Whether the builder gets this path. Of the rules that match it, the last one counts.
+
+    With ``or_below``, a folder also counts as let in if a rule may let in something below it.
+    """
     return next((lets for lets, pattern in reversed(rules) if covers(pattern, path.parts, lets and or_below)), True)
 
 
