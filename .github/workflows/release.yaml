@@ -1,4 +1,4 @@
-# Publishes wheels, images and charts for a tag like v0.7.0. This workflow has never run: actionlint has checked it.
+# Publishes wheels, images and charts for a tag like v0.8.0. This workflow has never run: actionlint has checked it.
 #
 # It needs the variable REGISTRY, where images and charts go, like registry.example.org/fl. The forge's own registry takes
 # the workflow's token. Only another one needs the secrets REGISTRY_USER and REGISTRY_PASSWORD.

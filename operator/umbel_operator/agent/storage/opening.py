@@ -13,6 +13,15 @@ from umbel_operator.agent.storage.in_folder import FolderStorage
 from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 
 
+def choose_storage(
+    site: SiteFile, state_dir: Path | None, cluster: kube.Kube | None = None, namespace: str = "", hub_secret: str = ""
+) -> FolderStorage | NamespaceStorage:
+    """Returns the `SiloStorage` in the silo's ``cluster``, or without one on this machine."""
+    if cluster is None:
+        return FolderStorage(state_dir or default_directory(site.silo))
+    return NamespaceStorage(cluster, namespace or cluster.access.namespace, site, hub_secret, state_dir)
+
+
 @asynccontextmanager
 async def open_storage(
     backend: BackendName,
@@ -26,10 +35,10 @@ async def open_storage(
     """Yields the `SiloStorage` of this backend. ``connect``: to the silo's cluster, if it has one. ``namespace``: ""
     for that of the connection. Raises AccessError."""
     if backend != "kubernetes":
-        yield FolderStorage(state_dir or default_directory(site.silo))
+        yield choose_storage(site, state_dir)
         return
     api = connect()
     try:
-        yield NamespaceStorage(api, namespace or api.access.namespace, site, hub_secret, state_dir)
+        yield choose_storage(site, state_dir, api, namespace, hub_secret)
     finally:
         await api.close()

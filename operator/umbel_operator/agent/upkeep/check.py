@@ -28,9 +28,8 @@ from umbel_operator.agent.join.credentials import HubCredentials
 from umbel_operator.agent.loop import heartbeat
 from umbel_operator.agent.outlet import outlet_process, own_calls
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.storage.in_folder import FolderStorage
-from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.storage.membership import MembershipStore
+from umbel_operator.agent.storage.opening import choose_storage
 from umbel_operator.agent.trials.on_demand import check_sources
 from umbel_operator.agent.upkeep.containers import check_containers
 from umbel_operator.agent.values.federatedclient import SILO
@@ -72,9 +71,7 @@ class CheckedAgent:
 
     @property
     def store(self) -> MembershipStore:
-        if self.cluster is None:
-            return FolderStorage(self.folder).membership
-        return NamespaceStorage(self.cluster, self.namespace, self.site, self.secret, self.folder).membership
+        return choose_storage(self.site, self.folder, self.cluster, self.namespace, self.secret).membership
 
 
 def failed(results: list[CheckResult]) -> bool:
