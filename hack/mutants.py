@@ -48,6 +48,7 @@ MODULES = {
 }
 TESTS = [
     "tests/unit/operator/agent",
+    "tests/agent/test_decisions.py",
     "tests/unit/rounds/test_budget.py",
     "tests/unit/rounds/test_initial_evaluation.py",
     "tests/unit/analytics/test_suppression.py",

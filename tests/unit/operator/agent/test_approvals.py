@@ -326,11 +326,33 @@ async def test_clients_do_not_wait_in_silence_for_answers_that_cannot_be_read(
         with pytest.raises(BackendError) as told:
             await approvals.wait_for_answers()
         assert told.value.reason == "ApprovalsUnreadable"
+        assert told.value.patience > 0
         store.allowed = True
         await woken.wait()
         await approvals.wait_for_answers()
     listening.cancel()
     assert ["forbidden" in str(record.__dict__["fields"]) for record in caplog.records] == [True]
+
+
+async def test_a_request_is_written_once_the_disk_has_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    class FullAtFirst(FolderStore):
+        is_full = True
+
+        async def write_requests(self, *texts: str) -> None:
+            if self.is_full:
+                self.is_full = False
+                raise OSError("no space left on device")
+            await super().write_requests(*texts)
+            writing.cancel()
+
+    monkeypatch.setattr(queue, "FIRST_PAUSE", 0.01)
+    store = FullAtFirst(tmp_path)
+    approvals = ApprovalQueue(store, Audit(lambda _: None))
+    approvals.decided(client(), decide(client(), ASKED, {}))
+    writing = asyncio.create_task(approvals.write_requests())
+    with pytest.raises(asyncio.CancelledError):
+        await writing
+    assert list(read_requests((await store.read()).requests)) == [NAME]
 
 
 @pytest.mark.system

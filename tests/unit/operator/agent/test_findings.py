@@ -9,7 +9,7 @@ import pytest
 
 from umbel_operator.agent.confinement import probe
 from umbel_operator.agent.confinement.additions import Outside, find_added_mounts, find_shared_namespaces
-from umbel_operator.agent.confinement.findings import Promises, judge
+from umbel_operator.agent.confinement.findings import ADDED, Promises, judge
 from umbel_operator.agent.confinement.probe_report import ProbeReport
 
 GIB = 1 << 30
@@ -109,3 +109,17 @@ def test_a_mount_is_listed_if_it_shows_the_machines_files_unasked(entry: probe.M
 )
 def test_a_namespace_that_is_not_the_containers_own_is_listed(changes: dict[str, Any], shared: list[str]) -> None:
     assert list(find_shared_namespaces(seen(**changes), Outside(namespaces=["net:[1]"]))) == shared
+
+
+def test_the_table_names_all_that_a_job_could_see() -> None:
+    report = seen(
+        mounts=[("/data", "ext4", False), ("/mnt", "ext4", True)],
+        mount_table=[mount("/", "0:50", "/", "overlay"), mount("/mnt", "8:1", "/srv/other-ward", "ext4")],
+        gpus=["/dev/nvidia0", "/dev/nvidia1"],
+        gpu_choice={"CUDA_VISIBLE_DEVICES": "0"},
+    )
+    findings = judge(report, PROMISES, leaked_variables=[], outside=Outside([mount("/", "8:1", "/", "ext4")]))
+    rows = {finding.topic: finding.text for finding in findings}
+    assert (rows["read-only"], rows["writable"]) == ("/data", "/mnt")
+    assert "/srv/other-ward at /mnt (writable)" in rows[ADDED]
+    assert "CUDA_VISIBLE_DEVICES=0 chooses among them, which the job's code could change" in rows["GPUs"]

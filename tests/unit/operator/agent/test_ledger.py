@@ -16,7 +16,7 @@ from umbel.errors import CliError
 from umbel.manifest.checks.risks import risks
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.details import details
-from umbel_operator.agent.decisions.ledger import rounded_up
+from umbel_operator.agent.decisions.ledger import Debit, rounded_up
 from umbel_operator.agent.settings.site import load
 from umbel_operator.agent.values.request import request_of, requests_text
 
@@ -53,6 +53,11 @@ def test_a_ledger_of_0_2_shows_at_least_what_it_was_opened_with(tmp_path: Path, 
     assert silo.run("whole", noisy(8)) == "BudgetSpent"
     assert silo.run("small", noisy(1)) == "PolicyAllows"
     assert silo.spent() > spent
+
+
+def test_no_stored_debit_gives_budget_back() -> None:
+    with pytest.raises(ValueError, match="cost"):
+        Debit.model_validate({"job": "default/study", "cost": -0.5, "time": 1.8e9})
 
 
 def test_what_is_spent_has_to_be_a_number(tmp_path: Path) -> None:

@@ -24,6 +24,7 @@ from umbel.errors import CliError
 from umbel.privacy.endorsement import endorser
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.details import details
+from umbel_operator.agent.backends.process.process_client import ProcessClient
 from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.decisions.ledger import Ledger
 from umbel_operator.agent.decisions.policy import decide
@@ -51,6 +52,7 @@ MORE_PINS = {**PINS, "d": "sha256:" + "d" * 64}
         (None, "Quorum", "Hub", "PrivacyTooWeak"),
         (replace(MASKED, image="other"), None, None, "InvalidTerms"),
         (replace(MASKED, client="other:app"), None, None, "InvalidTerms"),
+        (replace(MASKED, client="another:app"), None, None, "InvalidTerms"),
         (replace(MASKED, min_cohort=1), None, None, "InvalidTerms"),
         (replace(MASKED, threshold=2), None, None, "InvalidTerms"),
         (replace(MASKED, silos={**MASKED.silos, "d": {}}), None, None, "InvalidTerms"),
@@ -64,6 +66,13 @@ MORE_PINS = {**PINS, "d": "sha256:" + "d" * 64}
 def test_the_policy_checks_terms(terms: JobTerms | None, level: str | None, peers: Any, reason: str) -> None:
     site = site_file(policy=policy(secureAggregation=level, peers=peers))
     assert decide(client(terms=terms and terms.text), site, {}).reason == reason
+
+
+def test_a_quorum_has_to_be_a_majority_of_the_roster() -> None:
+    eight = replace(MASKED, secure_aggregation="Quorum", silos={name: {} for name in ("hospital-a", *"bcdefgh")})
+    site = site_file(policy=policy())
+    requests = {threshold: client(terms=replace(eight, threshold=threshold).text) for threshold in range(10)}
+    assert [threshold for threshold, request in requests.items() if decide(request, site, {}).allowed] == [5, 6, 7, 8]
 
 
 @pytest.mark.parametrize("terms", [None, MASKED, noisy(1, "Member")])
@@ -274,3 +283,11 @@ def test_the_debit_waits_for_the_preflight_and_is_not_taken_back(tmp_path: Path)
         assert silo.run("job", noisy(2), preflight=preflight) == "PolicyAllows"
         assert (silo.handed("job").undebited, silo.spent() == 0) == (undebited, undebited)
     assert silo.run("too-much", noisy(100), preflight=True) != "PolicyAllows"
+
+
+def test_a_client_that_runs_is_debited_after_the_preflight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (silo := Silo(tmp_path)).open()
+    silo.run("job", noisy(2), preflight=True)
+    monkeypatch.setattr(ProcessClient, "runs", True)  # a stand-in for its process
+    silo.run("job", noisy(2), preflight=False)
+    assert silo.spent() >= 2

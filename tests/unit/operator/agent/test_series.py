@@ -22,7 +22,12 @@ from unit.operator.agent.silo import IMAGE, UID, client, site_file
 from umbel.errors import CliError
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals import counting
+from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.decisions.series import JobSeries, read_series, series_text
+from umbel_operator.agent.storage.audit_parts import RecordFolder
+from umbel_operator.agent.storage.audit_record import AuditRecord
+from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.request import ApprovalRequest, request_of
 from umbel_operator.cli.at_silo.agent_audit import user_name
 
@@ -216,6 +221,17 @@ async def test_a_damaged_record_gives_no_job_a_place(tmp_path: Path) -> None:
         silo.submit("b")
         await until(lambda: said(silo.hub, "Ready", "b-x") == "AuditRecordUnusable")
         assert said(silo.hub, "Accepted", "b-x") == ""
+
+
+async def test_a_damaged_record_takes_no_place_from_a_job(tmp_path: Path) -> None:
+    """An error leaves a running client alone, whereas a missing answer would stop it."""
+    (tmp_path / "audit").mkdir()
+    (tmp_path / "audit/000001.jsonl").write_text("damaged\n")
+    queue = ApprovalQueue(None, Audit(lambda _: None))
+    queue.series = [series_of(request())]
+    site = site_file(policy={"images": ["*"], "approval": "Manual"})
+    with pytest.raises(BackendError, match="audit record"):
+        await counting.answers_for(request(), queue, site, AuditRecord(RecordFolder(tmp_path)))
 
 
 async def test_bad_input_gets_one_message_and_approves_nothing(tmp_path: Path) -> None:

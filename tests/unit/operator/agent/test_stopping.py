@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -26,11 +27,13 @@ from unit.operator.agent.cluster_in_memory import HERE, Cluster
 from unit.operator.agent.silo import client, site_file
 
 from umbel_operator import kube
+from umbel_operator.agent.audit import chain
 from umbel_operator.agent.backends.local import actions
 from umbel_operator.agent.backends.local.actions import RecordFirstStart, carry_out
 from umbel_operator.agent.backends.process import launcher
 from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.approvals import FolderStore
+from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.upkeep import stopping
 from umbel_operator.agent.values.client_records import ClientStart, Owner
 from umbel_operator.agent.values.federatedclient import CLIENT, JOB_UID, SILO, ServerAddress
@@ -234,6 +237,14 @@ def test_deny_in_a_cluster_spares_the_silos_other_jobs(monkeypatch: pytest.Monke
     assert confirm_stop([replace(REQUEST, name="digits-1", uid="u")], state, None) == 0
     assert cluster.of_client("digits-1") == ["PersistentVolumeClaim"]
     assert cluster.of_client("wards-1") == ["Deployment", "Pod"]
+
+
+async def test_deny_in_a_cluster_records_the_rounds_that_were_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
+    storage = NamespaceStorage(SiloCluster(), HERE, site_file())  # type: ignore[arg-type]
+    assert not await stopping.stop_pods(storage, [replace(REQUEST, name="digits-1", uid="u")], math.inf)
+    recorded = chain.read(await storage.record.parts()).entries
+    assert [(entry["audit"], entry["rounds_sent"]) for entry in recorded] == [("stopped", "1-4")]
 
 
 @pytest.mark.system
