@@ -13,6 +13,7 @@ import json
 import keyword
 import math
 import re
+from collections import UserList
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -121,6 +122,9 @@ class EstimatorCode:
             return self._write_estimator(value, path)
         if type(value) in (list, tuple, dict, set, frozenset):
             return self._format_collection(value, path)
+        # Before scikit-learn 1.7, a ColumnTransformer wraps its remaining columns, only to warn whoever reads them.
+        if isinstance(value, UserList) and type(value).__module__.startswith("sklearn."):
+            return self._format_collection(value.data, path)
         if isinstance(value, BSpline):  # of a SplineTransformer
             self._imports.add("from scipy.interpolate import BSpline")
             parts = (self._format(getattr(value, part), _join(path, part)) for part in OF_SPLINE)
