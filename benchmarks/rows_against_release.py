@@ -17,9 +17,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from against_release import ROOT, checkout
-from snapshots import POSTGRES_COLUMNS, QUERY, as_select_list, postgres
+from snapshots import POSTGRES_COLUMNS, QUERY, as_select_list
 
 from umbel_operator.agent.values import snapshot_messages
+
+sys.path.append(str(ROOT / "hack/cluster"))
+from umbel_cluster import postgres
 
 PACKAGES = ("runtime", "operator")
 READ_TABLE = """
@@ -59,7 +62,8 @@ def main() -> None:
             subprocess.run([sys.executable, "-m", "compileall", "-q", *PACKAGES], cwd=sources, check=True)
         select = f"SELECT {as_select_list(POSTGRES_COLUMNS)} FROM generate_series(1, {options.rows}) n"
         server.sql(f"CREATE UNLOGGED TABLE cohort AS {select}; VACUUM")
-        os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
+        if sys.platform == "linux":
+            os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
         print("| case | CPU s before | now | × |\n|---|---|---|---|")
         for format in ("parquet", "csv"):
             versions = {sources: Path(tempfile.mkdtemp(dir=temporary)) for sources in (earlier, ROOT)}
