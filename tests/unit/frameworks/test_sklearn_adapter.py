@@ -164,7 +164,9 @@ def test_a_first_step_whose_result_cannot_be_averaged_is_refused(step):
 
 
 def test_a_frozen_step_that_adds_columns_says_how_to_declare_them():
-    model = make_pipeline(FrozenEstimator(COLUMNS.fit(FRAME)), LogisticRegression())
+    """It adds two. scikit-learn 1.6 takes a single one for the intercept, so only the update's shape is refused."""
+    widening = make_column_transformer(("passthrough", ["a", "b"]), (StandardScaler(), [0]), (OneHotEncoder(), [2]))
+    model = make_pipeline(FrozenEstimator(widening.fit(FRAME[["a", "b", "kind"]])), LogisticRegression())
     data = [(FRAME[["a", "b", "kind"]], Y)]
     ctx = Context(round=1, data=umbel.DataNames(features=("a", "b", "kind")))
 
@@ -174,4 +176,4 @@ def test_a_frozen_step_that_adds_columns_says_how_to_declare_them():
 
     with pytest.raises(ValueError, match="the number of columns that its frozen steps put out"):
         fit()
-    assert fit(features=4).parameters["logisticregression.coef_"].shape == (1, 4)
+    assert fit(features=5).parameters["logisticregression.coef_"].shape == (1, 5)

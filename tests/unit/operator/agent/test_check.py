@@ -166,7 +166,7 @@ def test_a_site_file_that_refuses_every_script_gets_a_warning(tmp_path: Path, sc
     done = CliRunner().invoke(
         check_command, [f"--site={tmp_path}/site.yaml"], catch_exceptions=False, standalone_mode=False
     )
-    assert (done.return_value, "refuses every job that is a script" in done.stderr) == (0, warns)
+    assert (done.return_value, "refuses every job that is a script" in done.output) == (0, warns)
 
 
 @pytest.mark.parametrize(("ready", "code"), [("True", 0), ("False", 1)])
