@@ -230,8 +230,11 @@ def _write(path: Path, text: str, mode: int) -> Callable[[str], None]:
 
 def _describe_losses(before: str, text: str) -> Iterator[str]:
     """Yields the variables and the options that only the earlier unit or script has, and how to keep them."""
-    # systemd sets XDG_RUNTIME_DIR itself, and `service.script` leaves out the one that scripts of 0.6.0 have.
-    lost = ", ".join(sorted(_variables(before) - _variables(text) - {"XDG_RUNTIME_DIR"}))
+    needed = _variables(before)
+    # A login's own folder is no loss: systemd sets it itself, and `service.script` leaves it out.
+    if "XDG_RUNTIME_DIR=/run/user/" in before:
+        needed.discard("XDG_RUNTIME_DIR")
+    lost = ", ".join(sorted(needed - _variables(text)))
     if lost:
         yield f"{lost}; to keep them, set them in this shell and run this command again"
     lost = ", ".join(option for option in HAND_GIVEN if f"{option}=" in before and f"{option}=" not in text)
