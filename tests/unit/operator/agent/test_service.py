@@ -96,3 +96,17 @@ def test_paths_in_variables_become_absolute(kind: list[str], tmp_path: Path, mon
     monkeypatch.delenv("SSL_CERT_FILE")
     said = umbel("agent", "service", "--site=site.yaml", "--state-dir=state", "-o", "written", *kind)
     assert "warning: it no longer has SSL_CERT_FILE;" in said
+
+
+@pytest.mark.parametrize("kind", [[], ["--cron"]])
+@pytest.mark.parametrize(("folder", "is_missed"), [("/scratch/run", True), ("/run/user/1000", False)])
+def test_only_a_runtime_folder_that_the_site_chose_is_missed(
+    kind: list[str], folder: str, is_missed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("site.yaml").write_text("{silo: a, slurm: {python: /p}}")
+    command = ("agent", "service", "--site=site.yaml", "--state-dir=state", "-o", "written", *kind)
+    monkeypatch.setenv("XDG_RUNTIME_DIR", folder)
+    umbel(*command)
+    monkeypatch.delenv("XDG_RUNTIME_DIR")
+    assert ("no longer has XDG_RUNTIME_DIR" in umbel(*command)) == is_missed
