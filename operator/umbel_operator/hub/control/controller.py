@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
+from umbel.rounds.reasons import WAITING_FOR_MEMBER_LIST
 from umbel_operator import logs, names
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.hub import reasons
@@ -129,7 +130,10 @@ class JobController:
                 self.cache.staleness.pod_changed()  # the pod's status may say why the server does not answer
         self.cache.store_server(answer)
         instructions = self.writes.instructions
-        if instructions is not None and answer.status is not None and instructions.epoch != answer.status["epoch"]:
+        if instructions is None or answer.status is None or answer.status == before.status:
+            return
+        # On a new volume the epochs begin anew, so the same epoch may be that of another process.
+        if instructions.epoch != answer.status["epoch"] or answer.status["reason"] == WAITING_FOR_MEMBER_LIST:
             self.writes.instructions = None  # the server has restarted and needs its instructions again
 
     def _completed(self, observed: Observed, now: float) -> Observed:

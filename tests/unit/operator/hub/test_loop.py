@@ -15,6 +15,8 @@ from umbel_operator.hub.observed import Observed
 from umbel_operator.hub.planning import requeue_intervals
 from umbel_operator.hub.planning.plan import JobPlan, SetStatus
 
+from .world import started
+
 
 def job(generation: int, version: int) -> dict[str, Any]:
     meta = {"name": "a", "namespace": "default", "uid": "u", "generation": generation}
@@ -135,3 +137,23 @@ async def test_the_deletion_of_a_job_that_has_not_ended_waits_for_no_watch() -> 
     loop = loop_of(job(1, 1), reconciles=asyncio.Semaphore(1), reader=reader, silos=watched, clients=watched)
     async with asyncio.timeout(10):
         assert await loop.release()
+
+
+@pytest.mark.parametrize(
+    ("epoch", "reason", "is_told_again"),
+    [(1, "QuorumNotConnected", False), (2, "WaitingForMemberList", True), (1, "WaitingForMemberList", True)],
+)
+async def test_a_new_server_is_told_its_members_also_on_a_new_volume(
+    epoch: int, reason: str, is_told_again: bool
+) -> None:
+    world = started()
+    world.serve("Gathering", epoch=epoch, reason=reason)
+
+    async def status(*_: Any) -> Any:
+        return world.server
+
+    controller = loop_of(dict(world.obj), admin=SimpleNamespace(status=status)).controller
+    controller.cache.store(Observed(objects=world.objects, pod=world.pod))
+    controller.writes.instructions = world.instructions
+    await controller.read_server()
+    assert (controller.writes.instructions is None) == is_told_again
