@@ -66,3 +66,17 @@ def test_a_job_without_a_server_is_sent_neither_to_a_log_nor_to_wait(type_: str,
     advice = screen(conditions=[stage, {"type": type_, "status": "True", "reason": reason}])[-1]
     assert field in advice
     assert "umbel logs" not in advice
+
+
+@pytest.mark.parametrize(
+    ("reason", "remedy"),
+    [
+        ("CreateContainerConfigError", "kubectl describe pod trial-server-0"),
+        ("VolumeNotUsable", "ask the hub's administrator to enlarge or repair"),
+        ("PodRefused", "ask the hub's administrator"),
+    ],
+)
+def test_the_advice_on_a_server_needs_only_the_role_of_an_author(reason: str, remedy: str) -> None:
+    advice = screen(conditions=[{"type": "ServerReady", "status": "False", "reason": reason, "message": ""}])[-1]
+    assert remedy in advice
+    assert "statefulset" not in advice

@@ -58,10 +58,12 @@ FOR_SERVER = {  # by the reason of ServerReady
     "ImagePullBackOff": "push the image or create its pull secret; for another image, apply a new job",
     "OOMKilled": "raise spec.server.resources.limits.memory of this job",
     "CrashLoopBackOff": "umbel logs {job} shows why the server ends",
+    "VolumeNotUsable": "umbel logs {job} may say which; ask the hub's administrator to enlarge or repair the volume",
+    "PodRefused": "lower spec.server.resources if a quota or a limit refuses them; else ask the hub's administrator",
     reasons.VERSION_MISMATCH: "build the image again, delete the job and apply it again",
     reasons.SERVER_NOT_ANSWERING: "umbel logs {job} shows whether it trains; tell the hub's administrator",
 }
-FOR_OTHER_SERVER_FAULTS = "the job needs its server first; kubectl describe statefulset,pod -l umbel.dev/job={job}"
+FOR_OTHER_SERVER_FAULTS = "the job needs its server first; kubectl describe pod {job}-server-0 shows the cause"
 BY_STATE = {  # of a silo whose row has no more exact cause
     silo_rows.APPROVAL_PENDING: Cause("the approval of {} is pending", "ask for `umbel agent approve` there"),
     silo_rows.WAITING_FOR_TURN: Cause("other jobs come first in {}", WAIT),
