@@ -119,7 +119,10 @@ IN_THE_SILO: Final = {
         "there is no room for the client in {}", f"wait, or {FEWER_RESOURCES}", afterwards=FEWER_RESOURCES
     ),
     "VolumeNotBound": Cause("the client in {} waits for a volume", f"if this lasts, {ASK_SILO}", afterwards=ASK_SILO),
-    "PodNotAdmitted": Cause("a quota or a policy of the cluster in {} keeps the client's pod out", FEWER_RESOURCES),
+    "PodNotAdmitted": Cause(
+        "the cluster in {} does not admit the client's pod",
+        f"{ASK_SILO} why; if it is a quota, ask for less in spec.silos[].resources",
+    ),
     "QuotaUsedUp": Cause(
         "a quota of the cluster in {} is used up", f"{ASK_SILO} to raise it, or to remove old volumes"
     ),

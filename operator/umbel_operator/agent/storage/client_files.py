@@ -23,6 +23,9 @@ from umbel_operator.agent.values.federatedclient import CLIENT
 from umbel_operator.agent.values.printable import printable
 from umbel_operator.agent.values.snapshot_messages import Outcome, TakenSnapshot, decode_outcome
 from umbel_operator.agent.values.snapshot_state import OUTCOME, SNAPSHOT_FOR
+from umbel_operator.conditions import PULL_ERRORS
+
+START_ERRORS = (*PULL_ERRORS, "CreateContainerConfigError", "CreateContainerError", "RunContainerError", "StartError")
 
 Found = TypeVar("Found")
 
@@ -71,6 +74,10 @@ class KeptFiles(Protocol):
         """Says why the client has no snapshot of its database; "" if it has one, or none was begun."""
         ...
 
+    async def explain_stuck_pod(self) -> str:
+        """Says in the cluster's own words, which the hub never gets, why the client's pod does not start; else ""."""
+        ...
+
     async def copy_state(self, paths: Sequence[str], into: BinaryIO) -> int:
         """Copies those of these files of the state that exist, one after the other, and returns their size."""
         ...
@@ -98,6 +105,9 @@ class FilesInFolder:
         except OSError as error:
             raise CliError(f"{folder}: cannot be read ({error.strerror})") from None
         return _explain_outcome(state.outcome) if state else ""
+
+    async def explain_stuck_pod(self) -> str:
+        return ""
 
     async def copy_state(self, paths: Sequence[str], into: BinaryIO) -> int:
         state = self._find_folder() / directory.STATE
@@ -128,6 +138,20 @@ def _explain_outcome(outcome: Outcome | None) -> str:
     return f"the query for its snapshot has failed: {printable(outcome.message)}"
 
 
+def _find_complaint(status: kube.Object) -> str:
+    """Returns why a Deployment has no pod, a pod no node, or a container no process; else ""."""
+    for condition in status.get("conditions") or ():
+        if (condition["type"], condition["status"]) in (("ReplicaFailure", "True"), ("PodScheduled", "False")):
+            return str(condition.get("message", ""))
+    for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+        state = container.get("state") or {}
+        if "running" not in state:
+            for phase in (*state.values(), *(container.get("lastState") or {}).values()):
+                if phase.get("reason") in START_ERRORS:
+                    return str(phase.get("message", ""))
+    return ""
+
+
 def _copy_file(path: Path, into: BinaryIO) -> int:
     """Returns the size. The job's code can write there, so no link is followed and no pipe is waited for."""
     try:
@@ -151,6 +175,8 @@ class FilesOnVolume:
     choice: ClientChoice
 
     async def copy_log(self, into: BinaryIO) -> int:
+        if ((await self._find_state()).get("status") or {}).get("phase") == "Pending":
+            return 0  # no client has had the volume, and a pod that reads it might wait in vain
         return await self.copy_state(kept_log.parts(kept_log.CLIENT), into)
 
     async def explain_missing_snapshot(self) -> str:
@@ -165,6 +191,20 @@ class FilesOnVolume:
             return ""
         return _explain_outcome(decode_outcome((metadata.get("annotations") or {}).get(OUTCOME, "")))
 
+    async def explain_stuck_pod(self) -> str:
+        for kind in (kube.DEPLOYMENT, kube.POD):
+            for obj in await self.api.list(kind, self.namespace, selector=f"{self._of_job},{names.JOB_UID}"):
+                meta = obj["metadata"]
+                if "deletionTimestamp" in meta or not meta["labels"][names.JOB_UID].startswith(self.choice.uid):
+                    continue
+                status = obj.get("status") or {}
+                complaint = _find_complaint(status)
+                if complaint:
+                    return f"the cluster says: {printable(complaint)}"
+                if status.get("phase") == "Pending":
+                    return f"its pod is pending; `kubectl -n {self.namespace} describe pod {meta['name']}` shows why"
+        return ""
+
     async def copy_state(self, paths: Sequence[str], into: BinaryIO) -> int:
         async with volume_reader.output(self.api, await self.find_claim(), volume_reader.printing(*paths)) as blocks:
             return sum([into.write(block) async for block in blocks])
@@ -178,7 +218,7 @@ class FilesOnVolume:
     async def find_claim(self) -> volume_reader.VolumeClaim:
         api = self.api
         namespace = self.namespace
-        meta = await self._find_state()
+        meta = (await self._find_state())["metadata"]
         own = f"{self._of_job},{names.JOB_UID}={meta['labels'][names.JOB_UID]}"
         deployments = await api.list(kube.DEPLOYMENT, namespace, selector=own)
         images = (each["spec"]["template"]["spec"]["containers"][0]["image"] for each in deployments)
@@ -194,10 +234,10 @@ class FilesOnVolume:
         return f"{names.SILO}={self.site.silo},{names.JOB}={self.choice.job}"
 
     async def _find_state(self) -> kube.Object:
-        """Returns the metadata of the claim with the client's state."""
-        claims = [item["metadata"] for item in await self.api.list(kube.PVC, self.namespace, selector=self._of_job)]
-        by_uid: dict[str, kube.Object] = {each["labels"][names.JOB_UID]: each for each in claims}
-        return self.choice.pick(by_uid, f"namespace {self.namespace}", _is_retained)
+        """Returns the claim with the client's state."""
+        claims = await self.api.list(kube.PVC, self.namespace, selector=self._of_job)
+        by_uid: dict[str, kube.Object] = {each["metadata"]["labels"][names.JOB_UID]: each for each in claims}
+        return self.choice.pick(by_uid, f"namespace {self.namespace}", lambda claim: _is_retained(claim["metadata"]))
 
     async def _explain_missing_image(self, uid: str) -> CliError:
         """A client's NetworkPolicy is removed with its Deployment. The job's image could then send the volume's content

@@ -18,11 +18,16 @@ from umbel.common.trial_messages import MODEL as TRIAL_MODEL
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.provenance.record_file import name_record, parse_record
-from umbel_operator.agent.storage.client_files import ClientChoice, KeptFiles, NoClientState
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.decisions.policy import WORDS
+from umbel_operator.agent.storage.audit_parts import read_if_allowed
+from umbel_operator.agent.storage.client_files import ClientChoice, NoClientState
 from umbel_operator.agent.storage.silo_storage import SiloStorage
+from umbel_operator.agent.values.printable import printable
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.at_silo.kept_trials import read_alone_metrics
 from umbel_operator.cli.output import is_special, save_record, writing
+from umbel_operator.kube import ApiError
 
 MODEL = "model.safetensors"
 NO_TRIAL_MODEL = (
@@ -43,26 +48,45 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
     """Print the log of this silo's client of JOB, from all its starts, also after the job has ended."""
     client = ClientChoice(job, uid, image)
     text = io.BytesIO()
-    without_snapshot = AgentState.of(**where).run(lambda storage: _copy_log(storage.client_files(client), text))
+    obstacle = AgentState.of(**where).run(lambda storage: _copy_log(storage, client, text))
     click.echo(text.getvalue().decode(errors="replace"), nl=False)
-    if without_snapshot:
-        raise CliError(f"{job}: its client cannot start, since {without_snapshot}")
+    if obstacle:
+        raise CliError(f"{job}: its client cannot start, since {obstacle}")
     if not text.getvalue():
         raise CliError(f"{job}: has no log; its client has a version before Umbel 0.2, or {NOT_STARTED}")
 
 
-async def _copy_log(files: KeptFiles, into: BinaryIO) -> str:
-    """Copies the log, if there is one. Returns why the client waits for a snapshot, or ""."""
+async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) -> str:
+    """Copies the log, if there is one. Returns what keeps the client from starting, or ""."""
+    files = storage.client_files(client)
     try:
         without_snapshot = await files.explain_missing_snapshot()
     except NoClientState as error:
+        refusal = await _explain_refusal(storage, client)
+        if refusal:
+            return refusal
         raise NoClientState(f"{error}. Or its client {NOT_STARTED}") from None
+    obstacle = without_snapshot or await files.explain_stuck_pod()
     try:
-        await files.copy_log(into)
-    except CliError:
-        if not without_snapshot:  # else there is no client whose pod could read the volume
+        if await files.copy_log(into) and obstacle and not without_snapshot:
+            click.echo(f"{client.job}: its client does not run now, since {obstacle}", err=True)
+            return ""
+    except (CliError, ApiError):
+        if not obstacle:  # else it may also keep a pod from reading the volume
             raise
-    return without_snapshot
+    return obstacle
+
+
+async def _explain_refusal(storage: SiloStorage, client: ClientChoice) -> str:
+    """Says why the agent has refused the job, if that is its last decision in the audit record."""
+    record = await read_if_allowed(storage.record)
+    for entry in reversed(record.entries if record else []):
+        if "fingerprint" in entry and entry["job"] == client.job and entry["uid"].startswith(client.uid):
+            if entry["audit"] != entries.REFUSED:
+                return ""
+            why = WORDS.get(entry["reason"], entry["reason"])
+            return printable(f"{why}: {entry['detail']}" if entry["detail"] else why)
+    return ""
 
 
 @click.command("metrics")

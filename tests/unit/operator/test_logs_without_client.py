@@ -1,0 +1,73 @@
+"""`umbel agent logs` says why a client has not started. The cluster's messages are those of a real one."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import sys
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+import yaml
+from commands import umbel
+from unit.operator.agent.silo import client, site_file
+from unit.operator.api_fake import Api
+
+from umbel.common import silo_rows
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.decisions.policy import Decision
+from umbel_operator.agent.storage import audit_record
+from umbel_operator.agent.storage.audit_parts import RecordFolder
+from umbel_operator.agent.storage.client_files import ClientChoice, FilesOnVolume
+from umbel_operator.agent.values.request import request_of
+
+NO_ACCOUNT = {"type": "ReplicaFailure", "status": "True", "message": 'serviceaccount "nobody" not found'}
+NO_CLAIM = {"type": "PodScheduled", "status": "False", "message": 'persistentvolumeclaim "typo" not found'}
+BAD_MOUNT = {"lastState": {"terminated": {"reason": "StartError", "message": "not a directory"}}}
+
+
+def test_a_refused_job_has_the_rule_in_place_of_a_log(tmp_path: Path) -> None:
+    site = tmp_path / "site.yaml"
+    site.write_text(yaml.safe_dump({"silo": "a", "datasets": {}, "process": {"python": sys.executable}}))
+
+    def told_after(decision: Decision, *options: str) -> str:
+        asyncio.run(
+            audit_record.append(RecordFolder(tmp_path), [entries.decided(request_of(client()), decision, None)])
+        )
+        return umbel("agent", "logs", "digits", "--site", site, "--state-dir", tmp_path, *options, fails=True)
+
+    refusal = Decision("OverCeiling", "memory: at most 4Gi\x1b")
+    assert "more than the silo gives one client: memory: at most 4Gi\\x1b" in told_after(refusal)
+    assert "4Gi" not in told_after(refusal, "--uid", "other")
+    assert "4Gi" not in told_after(Decision("PolicyAllows"))
+
+
+def files_beside(kind: str, status: dict[str, Any]) -> FilesOnVolume:
+    api: Any = Api()
+    api.put(kind, "digits-x", "clients", labels=dict(client().labels), status=status)
+    return FilesOnVolume(api, "clients", site_file(), Mock(), ClientChoice("digits"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "told"),
+    [
+        ("Deployment", {"conditions": [NO_ACCOUNT]}, 'the cluster says: serviceaccount "nobody" not found'),
+        ("Pod", {"conditions": [NO_CLAIM]}, 'the cluster says: persistentvolumeclaim "typo" not found'),
+        ("Pod", {"initContainerStatuses": [BAD_MOUNT]}, "the cluster says: not a directory"),
+        ("Pod", {"phase": "Pending"}, "its pod is pending; `kubectl -n clients describe pod digits-x` shows why"),
+        ("Pod", {"containerStatuses": [{**BAD_MOUNT, "state": {"running": {}}}]}, ""),
+    ],
+)
+async def test_the_administrator_learns_why_a_pod_does_not_start(kind: str, status: dict[str, Any], told: str) -> None:
+    assert await files_beside(kind, status).explain_stuck_pod() == told
+
+
+async def test_no_pod_is_made_to_read_a_volume_that_was_never_bound() -> None:
+    assert await files_beside("PersistentVolumeClaim", {"phase": "Pending"}).copy_log(io.BytesIO()) == 0
+
+
+def test_the_author_of_a_pod_that_is_not_admitted_is_first_sent_to_the_administrator() -> None:
+    (warning,) = silo_rows.warnings([silo_rows.SiloRow("a", "Ended", rounds="None", reason="PodNotAdmitted")])
+    assert "; ask the silo's administrator why; if it is a quota" in warning
