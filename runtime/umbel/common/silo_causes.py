@@ -112,7 +112,7 @@ IN_THE_SILO: Final = {
     ),
     "StillPending": Cause(
         "the client in {} has not started for five minutes",
-        f"a large download may go on; {ASK_SILO}",
+        f"it may wait for a large download or a volume; {ASK_SILO}",
         afterwards=ASK_SILO,
     ),
     "Unschedulable": Cause(

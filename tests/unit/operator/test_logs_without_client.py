@@ -18,9 +18,10 @@ from unit.operator.api_fake import Api
 from umbel.common import silo_rows
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.decisions.policy import Decision
-from umbel_operator.agent.storage import audit_record
+from umbel_operator.agent.storage import audit_record, directory
 from umbel_operator.agent.storage.audit_parts import RecordFolder
 from umbel_operator.agent.storage.client_files import ClientChoice, FilesOnVolume
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.request import request_of
 
 NO_ACCOUNT = {"type": "ReplicaFailure", "status": "True", "message": 'serviceaccount "nobody" not found'}
@@ -42,6 +43,15 @@ def test_a_refused_job_has_the_rule_in_place_of_a_log(tmp_path: Path) -> None:
     assert "more than the silo gives one client: memory: at most 4Gi\\x1b" in told_after(refusal)
     assert "4Gi" not in told_after(refusal, "--uid", "other")
     assert "4Gi" not in told_after(Decision("PolicyAllows"))
+
+    # The site file may also change after the client has got its folder.
+    owner = Owner("digits-x", "digits", "default", "1" * 36)
+    (tmp_path / "clients").mkdir()
+    directory.make(tmp_path / "clients" / owner.folder, owner, b"key")
+    assert "at most 4Gi" in told_after(refusal)
+
+    asyncio.run(audit_record.append(RecordFolder(tmp_path), [{"audit": entries.GONE, "name": client().name}]))
+    assert "4Gi" not in umbel("agent", "logs", "digits", "--site", site, "--state-dir", tmp_path, fails=True)
 
 
 def files_beside(kind: str, status: dict[str, Any]) -> FilesOnVolume:

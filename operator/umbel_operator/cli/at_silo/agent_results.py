@@ -18,9 +18,8 @@ from umbel.common.trial_messages import MODEL as TRIAL_MODEL
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.provenance.record_file import name_record, parse_record
-from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.decisions.policy import WORDS
-from umbel_operator.agent.storage.audit_parts import read_if_allowed
 from umbel_operator.agent.storage.client_files import ClientChoice, NoClientState
 from umbel_operator.agent.storage.silo_storage import SiloStorage
 from umbel_operator.agent.values.printable import printable
@@ -59,14 +58,14 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
 async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) -> str:
     """Copies the log, if there is one. Returns what keeps the client from starting, or ""."""
     files = storage.client_files(client)
+    refusal = await _explain_refusal(storage, client)
     try:
         without_snapshot = await files.explain_missing_snapshot()
     except NoClientState as error:
-        refusal = await _explain_refusal(storage, client)
         if refusal:
             return refusal
         raise NoClientState(f"{error}. Or its client {NOT_STARTED}") from None
-    obstacle = without_snapshot or await files.explain_stuck_pod()
+    obstacle = without_snapshot or refusal or await files.explain_stuck_pod()
     try:
         if await files.copy_log(into) and obstacle and not without_snapshot:
             click.echo(f"{client.job}: its client does not run now, since {obstacle}", err=True)
@@ -78,11 +77,17 @@ async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) 
 
 
 async def _explain_refusal(storage: SiloStorage, client: ClientChoice) -> str:
-    """Says why the agent has refused the job, if that is its last decision in the audit record."""
-    record = await read_if_allowed(storage.record)
-    for entry in reversed(record.entries if record else []):
-        if "fingerprint" in entry and entry["job"] == client.job and entry["uid"].startswith(client.uid):
-            if entry["audit"] != entries.REFUSED:
+    """Says why the agent has refused the job, if the job still exists, and that is the last recorded decision."""
+    try:
+        record = chain.read(await storage.record.parts())
+    except (OSError, ApiError):
+        return ""  # whoever may read the log needs no right to the record
+    deleted = set()
+    for entry in reversed(record.entries):
+        if entry["audit"] == entries.GONE:
+            deleted.add(entry["name"])
+        elif "fingerprint" in entry and entry["job"] == client.job and entry["uid"].startswith(client.uid):
+            if entry["audit"] != entries.REFUSED or entry["name"] in deleted:
                 return ""
             why = WORDS.get(entry["reason"], entry["reason"])
             return printable(f"{why}: {entry['detail']}" if entry["detail"] else why)
