@@ -23,3 +23,13 @@ def test_the_progress_names_a_starting_server_only_once() -> None:
     """The job's condition puts "the server: " before this message."""
     pod = {"status": {"containerStatuses": [{"name": SERVER, "state": {"running": {}}}]}}
     assert pod_state(pod).message == "its process is starting"
+
+
+def test_a_server_that_starts_after_a_crash_says_so() -> None:
+    container = {"name": SERVER, "state": {"running": {}}, "lastState": {"terminated": {"exitCode": 139}}}
+    assert pod_state({"status": {"containerStatuses": [container]}}).message.endswith("it ended with status 139")
+
+
+def test_no_secret_is_blamed_for_a_command_that_cannot_start() -> None:
+    container = {"name": SERVER, "state": {"waiting": {"reason": "RunContainerError"}}}
+    assert "Secret" not in pod_state({"status": {"containerStatuses": [container]}}).message

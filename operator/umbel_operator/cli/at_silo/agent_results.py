@@ -89,7 +89,7 @@ async def _explain_refusal(storage: SiloStorage, client: ClientChoice) -> str:
         elif "fingerprint" in entry and entry["job"] == client.job and entry["uid"].startswith(client.uid):
             if entry["audit"] != entries.REFUSED or entry["name"] in deleted:
                 return ""
-            why = WORDS.get(entry["reason"], entry["reason"])
+            why = WORDS.get(entry["reason"]) or str(entry["reason"])
             return printable(f"{why}: {entry['detail']}" if entry["detail"] else why)
     return ""
 

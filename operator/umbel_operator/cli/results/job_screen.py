@@ -150,10 +150,14 @@ def choose_advice(job: Object) -> str:
     server = find(conditions, reasons.SERVER_READY)
     if server.get("status") == "False" and server["reason"] not in ORDINARY:
         return FOR_SERVER.get(server["reason"], FOR_OTHER_SERVER_FAULTS)
-    if find(conditions, reasons.PROGRESSING).get("message", "").startswith(reasons.TOO_MANY_DENIALS):
+    message = find(conditions, reasons.PROGRESSING).get("message", "")
+    if message.startswith(reasons.TOO_MANY_DENIALS):
         return AFTER_DENIALS
     if state == reasons.WAITING_FOR_SILOS:
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
+    if state == reasons.TRAINING and message:  # which it has only while a silo is absent
+        absent = (silo_rows.DISCONNECTED, silo_rows.STARTING)
+        return _advise_on_silos([row for row in _read_present_rows(job) if row.state in absent])
     return NEXT.get(state, FOLLOW)
 
 

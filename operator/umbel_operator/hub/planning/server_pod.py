@@ -181,7 +181,9 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
     waiting = (state.get("waiting") or {}).get("reason") or ""
     if waiting in PULL_ERRORS:
         return "ImagePullBackOff", "spec.app.image cannot be pulled; check its name and spec.server.imagePullSecrets"
-    if waiting in ("CreateContainerConfigError", "CreateContainerError", "RunContainerError"):
+    if waiting in ("CreateContainerError", "RunContainerError"):
+        return waiting, "the container cannot be started; `kubectl describe pod` shows why"
+    if waiting == "CreateContainerConfigError":
         return waiting, "the container cannot be started: is spec.model.credentialsSecret there?"
     if ends and "running" not in state:
         last = ends[0]
@@ -201,5 +203,7 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         reason = str(scheduled.get("reason") or "Unschedulable")
         return reason, "no node takes the server's pod, or its volume is not bound"
     if "running" in state:
-        return "Starting", "its process is starting"
+        has_crashed = ends and ends[0].get("exitCode") not in (*FINISHED, exit_codes.STOPPED)
+        again = f" again, after it ended with status {ends[0].get('exitCode')}" if has_crashed else ""
+        return "Starting", f"its process is starting{again}"
     return "Pending", "its pod is being started; if this lasts, `kubectl describe pod` shows what it waits for"

@@ -275,7 +275,7 @@ def _too_many_denials(view: JobView) -> str:
     """Returns the message for a job that has no quorum without the silos that have denied it, and "" for any other."""
     counted = counting(view.job, view.silos)
     quorum = needed(view.obj, view.job, view.observed)
-    kept_out = (reasons.SILO_SUSPENDED, reasons.NOT_ADMITTED)  # by the hub, not by the silo
+    kept_out = (reasons.SILO_SUSPENDED, reasons.NOT_ADMITTED, "StateLost")  # by no decision of the silo
     remaining = sum(silo.reason in kept_out or not silo_table.has_denied(silo) for silo in counted)
     if remaining >= min(quorum, len(counted)):
         return ""

@@ -184,6 +184,15 @@ def test_a_job_that_denials_leave_without_a_quorum_says_so(answer: str, denials:
     assert ("connected" in shown) != stuck
 
 
+def test_a_lost_state_is_not_called_a_denial() -> None:
+    world = started()
+    world.answers = dict.fromkeys(SILOS, "StateLost")
+    world.serve("Gathering", message="0 members are connected")
+    world.settle()
+    assert "denied the job" not in screen(world)
+    assert screen(world).endswith("start a new job")
+
+
 def test_silos_that_the_hub_has_suspended_have_denied_nothing() -> None:
     world = started()
     for silo in SILOS[:2]:
