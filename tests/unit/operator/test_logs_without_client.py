@@ -49,6 +49,9 @@ def test_a_refused_job_has_the_rule_in_place_of_a_log(tmp_path: Path) -> None:
     (tmp_path / "clients").mkdir()
     directory.make(tmp_path / "clients" / owner.folder, owner, b"key")
     assert "at most 4Gi" in told_after(refusal)
+    (tmp_path / "clients" / owner.folder / "client.log").symlink_to(site)
+    told = told_after(refusal)
+    assert told.index("at most 4Gi") < told.index("client.log"), "the refusal hides no error of the reading"
 
     asyncio.run(audit_record.append(RecordFolder(tmp_path), [{"audit": entries.GONE, "name": client().name}]))
     assert "4Gi" not in umbel("agent", "logs", "digits", "--site", site, "--state-dir", tmp_path, fails=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import re
 from collections.abc import Awaitable, Callable, Mapping
@@ -65,15 +66,16 @@ async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) 
         if refusal:
             return refusal
         raise NoClientState(f"{error}. Or its client {NOT_STARTED}") from None
-    obstacle = without_snapshot or refusal or await files.explain_stuck_pod()
-    try:
-        if await files.copy_log(into) and obstacle and not without_snapshot:
-            click.echo(f"{client.job}: its client does not run now, since {obstacle}", err=True)
-            return ""
-    except (CliError, ApiError):
-        if not obstacle:  # else it may also keep a pod from reading the volume
-            raise
-    return obstacle
+    if without_snapshot:
+        with contextlib.suppress(CliError):  # there may be no client whose pod could read the volume
+            await files.copy_log(into)
+        return without_snapshot
+    obstacle = refusal or await files.explain_stuck_pod()
+    if obstacle:  # said first, since it may also hold up the pod that reads the volume
+        click.echo(f"{client.job}: its client does not run now, since {obstacle}", err=True)
+    if not await files.copy_log(into) and obstacle:
+        raise CliError(f"{client.job}: has no log yet")
+    return ""
 
 
 async def _explain_refusal(storage: SiloStorage, client: ClientChoice) -> str:
