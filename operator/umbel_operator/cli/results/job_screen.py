@@ -156,8 +156,9 @@ def choose_advice(job: Object) -> str:
     if state == reasons.WAITING_FOR_SILOS:
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent
-        absent = (silo_rows.DISCONNECTED, silo_rows.STARTING, silo_rows.UNKNOWN)
-        return _advise_on_silos([row for row in _read_present_rows(job) if row.state in absent])
+        absent = (silo_rows.DISCONNECTED, silo_rows.STARTING)
+        rows = _read_present_rows(job)
+        return _advise_on_silos([row for row in rows if row.state in absent or row.reason == reasons.AGENT_SILENT])
     return NEXT.get(state, FOLLOW)
 
 
