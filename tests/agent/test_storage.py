@@ -74,6 +74,7 @@ async def add_client(storage: Storage, job: FederatedClient, folder: Path, log: 
         return own / "state"
     claim = state_volume(job, storage.site, storage.namespace)
     claim["metadata"]["labels"] |= {"umbel.dev/retained": "true"} if retained else {}
+    claim["spec"]["volumeName"] = "the-folder"
     await storage.api.create(claim)
     state = folder / claim["metadata"]["name"]
     (state / kept_log.CLIENT).parent.mkdir(parents=True)

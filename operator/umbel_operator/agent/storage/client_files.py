@@ -175,7 +175,7 @@ class FilesOnVolume:
     choice: ClientChoice
 
     async def copy_log(self, into: BinaryIO) -> int:
-        if ((await self._find_state()).get("status") or {}).get("phase") == "Pending":
+        if not (await self._find_state()).get("spec", {}).get("volumeName"):
             return 0  # no client has had the volume, and a pod that reads it might wait in vain
         return await self.copy_state(kept_log.parts(kept_log.CLIENT), into)
 
