@@ -164,6 +164,10 @@ def test_an_option_that_the_engine_refuses(program: str, image: str, tmp_path: P
 
 def join(job: Federation, program: str, image: str, **asked: Any) -> Agent:
     """Starts one silo with containers, and two with plain processes. Their targets are 4, 8 and 12."""
+    if program.endswith("apptainer"):  # its first use of an image converts that, for longer than a test waits
+        first_use = job.folder / "first-use"
+        first_use.mkdir()
+        assert run_container(container_of(program, image, first_use, "true"), first_use).returncode == 0
     for number, silo in enumerate(SILOS, 1):
         site: dict[str, Any] = {
             "datasets": {f"halving-{number}-of-3": write_dataset(job.folder / f"{number}", 4 * number)}

@@ -89,7 +89,11 @@ class Silo:
                 namespace=self.namespace,
                 hub_secret="umbel-agent-hub-renewed",
             ) as storage:
-                return await work(storage)
+                result = await work(storage)
+            # A cancelled request's socket stays open until the server has ended TLS, which this loop would not see.
+            for transport in list(asyncio.get_running_loop()._transports.values()):  # type: ignore[attr-defined]
+                transport.abort()
+            return result
 
         return asyncio.run(run())
 
