@@ -87,11 +87,13 @@ PART_install    := $(INSTALL) -m cluster
 PART_demo       := $(PUBLISHING) -m cluster
 PART_agent      := tests/journeys -m "api and essential"
 PART_journeys   := tests/journeys -m "process and not essential"
-PART_pods       := tests/journeys -m cluster
+PART_pods       := tests/journeys -m "cluster and not frameworks"
+PART_torch_pods := tests/journeys -m "cluster and frameworks"
 
 IN_CI := test test-slow test-smoke test-released test-agent
 FRAMEWORK_PARTS := test-jobs test-torch test-gpu test-adapters
-SYSTEM_PARTS := test-api test-monitoring test-slurm test-journeys test-pods test-cluster test-install test-demo
+SYSTEM_PARTS := test-api test-monitoring test-slurm test-journeys test-pods test-torch-pods \
+                test-cluster test-install test-demo
 VERSION_PARTS := test-versions test-oldest
 .PHONY: $(IN_CI) $(FRAMEWORK_PARTS) $(SYSTEM_PARTS) $(VERSION_PARTS)
 
@@ -145,8 +147,11 @@ test-slurm: system-programs .venv/.frameworks  ## part: silos on Slurm and Grid 
 test-journeys: system-programs .venv/.frameworks  ## part: the other journeys without pods
 	$(SUDO) $(PYTEST) $(PART_journeys)
 
-test-pods: system-programs .venv/.frameworks  ## part: the journeys in pods, and the torch template in every kind of silo
+test-pods: system-programs .venv/.frameworks  ## part: the journeys in pods that need no torch
 	$(SUDO) $(PYTEST) $(PART_pods)
+
+test-torch-pods: system-programs .venv/.frameworks  ## part: those with torch, and its template in every kind of silo
+	$(SUDO) $(PYTEST) $(PART_torch_pods)
 
 test-cluster: system-programs .venv/.frameworks  ## part: jobs in pods, on two real clusters
 	$(SUDO) $(PYTEST) $(PART_cluster)
@@ -171,7 +176,7 @@ test-frameworks:  ## the parts from test-smoke to test-adapters; no root, but 7 
 # Release 0.4.0 let PASSES choose among these.
 PASS_rest := test-api test-slurm test-journeys
 PASS_serial := test-monitoring
-PASS_cluster := test-pods test-cluster test-install test-demo
+PASS_cluster := test-pods test-torch-pods test-cluster test-install test-demo
 parts_of = $(or $(PASS_$(1)),$(error there is no pass "$(1)"; say cluster, serial or rest, or make a part's own target))
 
 test-system:  ## the parts from test-api to test-demo; needs root, and asks before it installs programs
