@@ -18,6 +18,10 @@ NOT_CONFIRMED = (
     "the stop cannot be confirmed, since you may not list pods and Deployments. The agent stops the client; "
     "if the agent is down, the client runs on until the cluster's administrator runs `umbel agent deny`"
 )
+REMEDY = (
+    "unless somebody has approved it since, look for the cause with `umbel agent check` and in the agent's log, "
+    "or end the agent if it hangs. Then run `umbel agent deny` again"
+)
 
 
 def confirm_stop(requests: Sequence[ApprovalRequest], state: AgentState, timeout: float | None = None) -> int:
@@ -28,13 +32,12 @@ def confirm_stop(requests: Sequence[ApprovalRequest], state: AgentState, timeout
     try:
         still_running = state.act(lambda workloads: workloads.stop_clients(requests, deadline))
     except (BackendError, CliError) as error:
-        still_running = [f"possibly the client of {', '.join(names)} ({error})"]
+        still_running = [f"the client of {', '.join(names)} ({error})"]
     if still_running is None:
         click.echo(f"umbel: your answer is recorded, but {NOT_CONFIRMED}", err=True)
     elif still_running:
-        remedy = "unless somebody has approved it since, end an agent that hangs, and run `umbel agent deny` again"
         click.echo(
-            f"umbel: your answer is recorded, but this still runs: {'; '.join(still_running)}; {remedy}", err=True
+            f"umbel: your answer is recorded, but this may still run: {'; '.join(still_running)}; {REMEDY}", err=True
         )
         return exit_codes.FAILED
     return exit_codes.DONE
