@@ -166,7 +166,9 @@ OF_THE_CLIENT: Final = {
         ("CrashLoopBackOff", "Failed", "Killed", "StoppedEarly", "Completed"),
         Cause("the client in {} has exited, and is started again", ASK_FOR_LOG),
     ),
-    "Refused": Cause("the client in {} disagrees with the server, or has no room for the model", ASK_FOR_LOG),
+    "Refused": Cause(
+        "the client in {} cannot use its settings, disagrees with the server, or has no room for the model", ASK_FOR_LOG
+    ),
 }
 
 TROUBLES: Final = {**MISTAKES, **AT_THE_HUB, **REFUSALS, **IN_THE_SILO, **ON_SLURM, **OF_THE_CLIENT}

@@ -88,3 +88,5 @@ def test_a_job_that_trains_without_a_silo_says_whom_to_ask() -> None:
     assert "the client in b has lost its connection" in screen(conditions=[stage], silos={"rows": rows})[-1]
     rows[1] = {"name": "b", "state": "Unknown", "reason": "AgentSilent"}
     assert "the agent of b" in screen(conditions=[stage], silos={"rows": rows})[-1]
+    rows.append({"name": "c", "state": "Disconnected"})
+    assert "the client in c has lost its connection" in screen(conditions=[stage], silos={"rows": rows})[-1]

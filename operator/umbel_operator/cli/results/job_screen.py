@@ -157,7 +157,8 @@ def choose_advice(job: Object) -> str:
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent
         absent = (silo_rows.DISCONNECTED, silo_rows.STARTING)
-        rows = _read_present_rows(job)
+        # A silo that has lost its connection comes first, since the others may never have taken part.
+        rows = sorted(_read_present_rows(job), key=lambda row: row.state != silo_rows.DISCONNECTED)
         return _advise_on_silos([row for row in rows if row.state in absent or row.reason == reasons.AGENT_SILENT])
     return NEXT.get(state, FOLLOW)
 

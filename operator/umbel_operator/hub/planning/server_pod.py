@@ -198,10 +198,8 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         if last.get("exitCode") == exit_codes.STOPPED:  # as when the job is resumed right after its suspension
             return "Pending", "the server was stopped, and is started again"
         return "CrashLoopBackOff", f"the server ended with status {last.get('exitCode')} and is started again"
-    scheduled = find(status.get("conditions"), "PodScheduled")
-    if scheduled.get("status") == "False":
-        reason = str(scheduled.get("reason") or "Unschedulable")
-        return reason, "no node takes the server's pod, or its volume is not bound"
+    if find(status.get("conditions"), "PodScheduled").get("status") == "False":
+        return "Unschedulable", "no node takes the server's pod, or its volume is not bound"
     if "running" in state:
         has_crashed = ends and ends[0].get("exitCode") not in (*FINISHED, exit_codes.STOPPED)
         again = f" again, after it ended with status {ends[0].get('exitCode')}" if has_crashed else ""

@@ -196,7 +196,8 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
             if "completionTime" not in after and _has_new_trouble(condition, was):
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
         elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not is_unchanged and _worth_telling(condition):
-            warning = condition["type"] in WARNINGS or condition["status"] == "False"
+            is_not_ready = condition["status"] == "False" and condition["type"] != reasons.SUSPENDED
+            warning = condition["type"] in WARNINGS or is_not_ready
             name = condition["type"] if condition["status"] == "True" else condition["reason"]
             events.append(
                 RecordEvent("Warning" if warning else "Normal", name, condition["message"] or condition["reason"])

@@ -292,6 +292,7 @@ def test_the_deadline_starts_anew_after_a_suspension() -> None:
     assert world.replicas == 1
     assert set(world.desired().values()) == {"Running"}
     assert world.said("Suspended") == ("False", "Resumed")
+    assert [event.type for event in world.events if event.reason == "Resumed"] == ["Normal"]
     assert world.status["startTime"] == timestamp(world.now)
     assert not world.has("Failed")
 

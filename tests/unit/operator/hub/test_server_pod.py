@@ -54,6 +54,7 @@ UNSCHEDULED = [{"type": "PodScheduled", "status": "False", "reason": "Unschedula
         (pod(RUNNING), "Starting"),
         (pod(RUNNING, ended(137, "OOMKilled")), "Starting"),
         ({"status": {"conditions": UNSCHEDULED}}, "Unschedulable"),
+        ({"status": {"conditions": [UNSCHEDULED[0] | {"reason": "SchedulerError"}]}}, "Unschedulable"),
     ],
 )
 def test_reasons(found: dict[str, Any] | None, reason: str) -> None:
