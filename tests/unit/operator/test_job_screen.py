@@ -86,6 +86,7 @@ def test_a_job_that_trains_without_a_silo_says_whom_to_ask() -> None:
     stage = {"type": "Progressing", "status": "True", "reason": "Training", "message": "1 of 2 silos is absent"}
     rows = [{"name": "typo", "state": "Unknown", "reason": "NoSuchSilo"}, {"name": "b", "state": "Disconnected"}]
     assert "the client in b has lost its connection" in screen(conditions=[stage], silos={"rows": rows})[-1]
+    rows[0] = {"name": "a", "state": "Starting", "reason": "Unschedulable"}
     rows[1] = {"name": "b", "state": "Unknown", "reason": "AgentSilent"}
     assert "the agent of b" in screen(conditions=[stage], silos={"rows": rows})[-1]
     rows.append({"name": "c", "state": "Disconnected"})

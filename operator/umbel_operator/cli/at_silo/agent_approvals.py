@@ -179,7 +179,7 @@ def approve(
 def deny(names: tuple[str, ...], note: str, timeout: float | None, **where: Any) -> int:
     """Refuse requests, or withdraw approvals.
 
-    It returns when their clients have ended, also if no agent runs. Otherwise it fails, and says what still runs.
+    It returns when their clients have ended, also if no agent runs. Otherwise it fails, and says what may still run.
     """
     state = AgentState.of(**where)
     code = confirm_stop(_answer(names, "Denied", note, state), state, timeout)

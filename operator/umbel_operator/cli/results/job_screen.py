@@ -156,10 +156,11 @@ def choose_advice(job: Object) -> str:
     if state == reasons.WAITING_FOR_SILOS:
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent
-        absent = (silo_rows.DISCONNECTED, silo_rows.STARTING)
-        # A silo that has lost its connection comes first, since the others may never have taken part.
-        rows = sorted(_read_present_rows(job), key=lambda row: row.state != silo_rows.DISCONNECTED)
-        return _advise_on_silos([row for row in rows if row.state in absent or row.reason == reasons.AGENT_SILENT])
+        rows = list(_read_present_rows(job))
+        disconnected = [row for row in rows if row.state == silo_rows.DISCONNECTED]
+        silent = [row for row in rows if row.reason == reasons.AGENT_SILENT]
+        starting = [row for row in rows if row.state == silo_rows.STARTING]
+        return _advise_on_silos(disconnected or silent or starting)  # the later ones may never have taken part
     return NEXT.get(state, FOLLOW)
 
 
