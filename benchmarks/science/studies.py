@@ -140,7 +140,7 @@ def sparse_gradients(seed: int, rounds: int = 100) -> Results:
             HERE,
             "words",
             seed,
-            {"rate": 1.0},
+            {"rate": 1},
             {"population": 500, "cohort": 20, "evaluators": 200},
             strategy={"name": name, "parameters": parameters},
             rounds={"total": rounds},
