@@ -89,5 +89,7 @@ def test_a_job_that_trains_without_a_silo_says_whom_to_ask() -> None:
     rows[0] = {"name": "a", "state": "Starting", "reason": "Unschedulable"}
     rows[1] = {"name": "b", "state": "Unknown", "reason": "AgentSilent"}
     assert "the agent of b" in screen(conditions=[stage], silos={"rows": rows})[-1]
-    rows.append({"name": "c", "state": "Disconnected"})
+    rows.append({"name": "c", "state": "Disconnected", "reason": "Preempted"})  # which only needs time
+    assert "the agent of b" in screen(conditions=[stage], silos={"rows": rows})[-1]
+    del rows[2]["reason"]
     assert "the client in c has lost its connection" in screen(conditions=[stage], silos={"rows": rows})[-1]

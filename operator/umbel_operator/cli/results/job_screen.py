@@ -160,7 +160,7 @@ def choose_advice(job: Object) -> str:
         disconnected = [row for row in rows if row.state == silo_rows.DISCONNECTED]
         silent = [row for row in rows if row.reason == reasons.AGENT_SILENT]
         starting = [row for row in rows if row.state == silo_rows.STARTING]
-        return _advise_on_silos(disconnected or silent or starting)  # the later ones may never have taken part
+        return _advise_on_silos([*disconnected, *silent] or starting)  # a starting one may never have taken part
     return NEXT.get(state, FOLLOW)
 
 
