@@ -43,7 +43,7 @@ jobs:
   versions:
     name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 40
+    timeout-minutes: 60
     # A new version of a dependency is news, and no reason to block a change or a release.
     continue-on-error: ${{ matrix.target == 'test-newest' }}
     strategy:
