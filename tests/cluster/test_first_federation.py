@@ -179,6 +179,7 @@ def test_ten_commands_give_the_model_of_umbel_run(
     lines = re.findall(r"^\$ ((?:.*\\\n)*.*)", PAGE, re.MULTILINE)
     pip_install, helm_install, check, invite, uv_install, join, new, submit, pending, approve = lines
     node = stack.enter_context(running("first"))
+    let_kubelet_read_volumes(node)
     stack.enter_context(release.served_in(node))
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
     for builder in ("docker", "podman"):  # `umbel submit` would prefer this machine's own to buildah
@@ -223,6 +224,16 @@ def test_ten_commands_give_the_model_of_umbel_run(
     assert weight.tobytes() == load_file(by_umbel_run(study, rows))["weight"].tobytes()
     check_that_an_edit_is_reviewed(node, release, hub, terminals)
     assert node.kubectl("get", "events", "--field-selector=type=Warning,involvedObject.name=study-server-0") == ""
+
+
+def let_kubelet_read_volumes(node: Cluster) -> None:
+    """Removes a race in Kubernetes that can give any healthy pod a FailedMount warning.
+
+    The kubelet may read a pod's volumes only once the Node authorizer has seen that pod. If the kubelet asks first, it
+    is refused, warns, and tries again. With this role it is never refused. A missing volume still gives a warning.
+    """
+    node.kubectl("create", "role", "volumes", "--verb=get,list,watch", "--resource=configmaps,secrets,pvc")
+    node.kubectl("create", "rolebinding", "volumes", "--role=volumes", "--group=system:nodes")
 
 
 def check_that_an_edit_is_reviewed(
