@@ -49,7 +49,7 @@ markdown_extensions:
   - toc:
       permalink: true
       toc_depth: 3
-      # The anchors that a forge makes.
+      # The same anchors as on GitHub and GitLab.
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
 
 validation:
@@ -57,8 +57,12 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-# Monitoring links each runbook.
-not_in_nav: /runbooks/
+# Monitoring links each runbook. The other pages only link to the new places of their sections.
+not_in_nav: |
+  /runbooks/
+  /reference/demo.md
+  /reference/programs.md
+  /reference/silo-settings.md
 # Messages of earlier releases name these files, which only say where their page is now.
 exclude_docs: |
   /large-models.md
@@ -91,7 +95,7 @@ nav:
       - train/model.md
       - train/load-a-model.md
       - train/evaluation.md
-      - Go further:
+      - More guides:
           - train/choosing.md
           - train/scripts-on-gpus.md
           - train/weights.md
@@ -126,7 +130,9 @@ nav:
       - hub/entrance.md
       - hub/monitoring.md
       - hub/backup.md
-      - Go further:
+      - More guides:
+          - hub/platforms.md
+          - hub/failures.md
           - hub/devices.md
           - hub/ca.md
           - hub/submitters.md
@@ -140,7 +146,7 @@ nav:
       - silo/approve.md
       - silo/try.md
       - silo/results.md
-      - Go further:
+      - More guides:
           - silo/data.md
           - silo/data-protection.md
           - silo/series.md
@@ -160,64 +166,63 @@ nav:
       - privacy/dp-sgd.md
       - privacy/opacus.md
   - Reference:
-      - Settings:
+      - Jobs and commands:
           - reference/job.md
-          - reference/site.md
-          - reference/silo-settings.md
-          - reference/simulation.md
-          - reference/preparation.md
-          - reference/results.md
-          - Hub chart: hub-chart.md
-          - Silo chart: silo-chart.md
-      - Commands and code:
           - reference/cli.md
+          - reference/runs.md
+          - reference/simulation.md
+          - reference/conditions.md
+          - reference/sizing.md
+          - reference/support.md
+      - Training code:
           - reference/python.md
           - reference/scripts.md
           - reference/client-reference.md
           - reference/inferred.md
-          - reference/runs.md
-          - reference/model-files.md
-          - reference/pooled-metrics.md
-          - reference/dp-sgd.md
+          - reference/preparation.md
           - reference/algorithms.md
           - reference/algorithm-interface.md
-      - Operations:
-          - reference/conditions.md
-          - reference/server.md
-          - reference/pools.md
-          - reference/objects.md
-          - hub/failures.md
-          - hub/platforms.md
-          - reference/direct.md
-          - reference/slurm.md
-          - reference/confinement.md
-          - reference/databases.md
-          - reference/image-diff.md
-          - reference/prometheus.md
-          - reference/demo.md
-          - reference/earlier-releases.md
+      - Models and metrics:
+          - reference/model-files.md
+          - reference/pooled-metrics.md
+          - reference/results.md
       - Analyses:
           - reference/analysis.md
           - reference/disclosure.md
-          - reference/programs.md
-          - reference/table-formats.md
           - reference/exact-results.md
-      - Planning:
-          - reference/sizing.md
+      - Data sources:
+          - reference/table-formats.md
+          - reference/databases.md
+      - Hub:
+          - Hub chart: hub-chart.md
+          - reference/objects.md
+          - reference/server.md
+          - reference/pools.md
+          - reference/direct.md
+          - reference/prometheus.md
+      - Silos:
+          - reference/site.md
+          - Silo chart: silo-chart.md
+          - reference/slurm.md
+          - reference/confinement.md
+          - reference/image-diff.md
+      - Privacy and security:
           - reference/threats.md
           - reference/release-rules.md
           - reference/privacy-accounting.md
+          - reference/dp-sgd.md
+      - Benchmarks:
           - reference/performance.md
           - reference/outcomes.md
           - reference/published-results.md
-          - reference/support.md
-      - reference/glossary.md
       - Clients in other languages:
           - reference/protocol.md
           - reference/http.md
           - reference/secure-aggregation-protocol.md
           - reference/conformance.md
-      - Change Umbel:
+      - reference/earlier-releases.md
+      - reference/glossary.md
+      - Development:
           - architecture.md
           - contributing.md
           - test-inventory.md

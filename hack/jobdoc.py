@@ -87,7 +87,7 @@ NOTES = """\
 - `model.keep.metric` is `loss` or a listed metric that says which values are `better`.
 - Exactly one of `silos`, `siloSelector` and `pool`. The selector needs `rounds.quorum`, and a pool `rounds.updates`.
 - The strategy rules out some settings: see [Algorithms](algorithms.md#compatibility).
-- `analysis` and `app.program` rule out the settings of training: see [Programs](../analyze/programs.md#the-manifest).
+- `analysis` and `app.program` rule out the settings of training: see [Programs](../analyze/programs.md#settings).
 - `prepare` rules out differential privacy, `siloSelector` and `pool`: see [A training study](../train/study.md).
 - `tracking` names `mlflow`, `tensorboard` or both.
 
