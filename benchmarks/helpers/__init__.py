@@ -1,1 +1,1 @@
-"""What the benchmarks share. `processes` and `parties` start and sample a job, and the other files are workloads."""
+"""Shared benchmark code. `processes` and `parties` start and sample a job, and the other files are workloads."""

@@ -1,1 +1,1 @@
-"""Umbel's Grafana dashboards and Prometheus alerts, as code: what the chart ships is generated here."""
+"""Generates the Grafana dashboards and Prometheus alerts that the charts ship."""

@@ -1,6 +1,6 @@
 """Umbel's control plane: the operator of a hub, the agents of its silos, and their commands.
 
-Begin at `hub` or `agent`.
+Start with `hub` or `agent`.
 """
 
 from umbel.moved import MOVED

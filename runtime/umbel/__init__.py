@@ -1,8 +1,7 @@
 """Umbel: federated learning, from a laptop to many clusters.
 
-The public names of the SDK. Each is imported when it is first used, so that a command that needs none of them, or a
-client of another framework, does not pay for it. To read the code, begin with `sdk` for what a user's code
-sees, or with `rounds` for what the server does.
+This module exports the SDK's public names. They are imported lazily, so commands and clients load only what they use.
+To read the code, start with `sdk` for the user-facing API, or with `rounds` for the server's logic.
 """
 
 from __future__ import annotations

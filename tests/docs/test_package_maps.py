@@ -10,7 +10,7 @@ from .text import ROOT
 PACKAGES = sorted(file.parent for part in ("runtime", "operator") for file in (ROOT / part).rglob("__init__.py"))
 # A row of a list of modules: their names, two spaces or more, and a description.
 LISTED = re.compile(r"^(\w+(?:, \w+)*)/?  +\S", re.MULTILINE)
-BEGINNING = re.compile(r"[Bb]egin at `(\w+)`")
+BEGINNING = re.compile(r"(?:[Ss]tart with|[Bb]egin at) `(\w+)`")
 
 
 def test_each_package_is_described_by_modules_that_exist() -> None:

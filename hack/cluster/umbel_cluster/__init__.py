@@ -1,4 +1,4 @@
-"""A real Kubernetes as plain processes of this machine: what `make cluster` starts and what the tests run against.
+"""Runs a real Kubernetes cluster as local processes, for `make cluster` and the tests.
 
 tools, pki          programs and certificates
 processes           components with a log, which die with the process that started them

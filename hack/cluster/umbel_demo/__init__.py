@@ -1,9 +1,9 @@
-"""What `make demo` starts: a hub, three silos, two jobs and a Prometheus, on this machine or on a user's cluster.
+"""Implements `make demo`: a hub, three silos, two jobs and a Prometheus, on this machine or on a user's cluster.
 
-arguments     the variables of `make demo`, and their mistakes
+arguments     parses and validates the variables of `make demo`
 target        the cluster and the registry that the demo uses, and the programs that reach them
-ownership     the demo's namespaces; what it refuses to touch; its removal from a user's cluster
-publishing    its images
+ownership     tracks which objects belong to the demo, and removes them from a user's cluster
+publishing    builds and pushes the demo's images
 federation    the hub, and the silos with their tables
 jobs          the training job and the analysis, whose files are in hack/demo
 prometheus    the Prometheus that scrapes them

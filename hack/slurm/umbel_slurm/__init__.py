@@ -1,4 +1,4 @@
-"""Real Slurm sites as plain processes of this machine, by any user, without systemd or cgroups.
+"""Runs real Slurm clusters as local processes, as any user and without systemd or cgroups.
 
 config      the text of slurm.conf and the other configuration files
 accounting  job accounting, in a database

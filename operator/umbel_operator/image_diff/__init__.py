@@ -1,13 +1,13 @@
-"""Compares two container images in their registry, for `umbel agent diff`. Begin at `comparison`.
+"""Compares two container images in their registry, for `umbel agent diff`. Start with `comparison`.
 
-An image is another party's bytes. Nothing of it runs or reaches the disk, and each part is checked against its digest.
-What a container engine might read in another way than this package does is refused or named, and never passed over.
+Images are untrusted. Their content is never executed or written to disk, and each blob is checked against its digest.
+Anything that a container engine might interpret differently is rejected or reported, never skipped.
 
 report      the differences as lines for a terminal
 text_diff   the unified diff of two texts, in bounded time
 comparison  decides which layers have to be read, and finds what differs
-packages    the installed packages that a list of files shows
-filesystem  the files that a stack of layers gives
+packages    identifies installed packages from a file list
+filesystem  merges a stack of layers into one filesystem
 layer       reads the entries of one layer
 image       reads an image's manifests and settings
 registry    fetches by digest

@@ -1,4 +1,4 @@
-"""Calls the Kubernetes API. Begin with `kube`, which has the requests. `kubeconfig` reads the credentials."""
+"""Calls the Kubernetes API. Start with `kube`, which has the requests. `kubeconfig` reads the credentials."""
 
 from umbel_operator.kube.api_errors import ApiError
 from umbel_operator.kube.kube import (

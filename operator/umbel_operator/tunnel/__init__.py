@@ -1,11 +1,11 @@
-"""A TCP connection inside a WebSocket, so that mutual TLS passes an ingress and a proxy that end the outer TLS.
+"""A TCP connection inside a WebSocket, so that mutual TLS passes an ingress and a proxy that terminate the outer TLS.
 
-Begin with `protocol`.
+Start with `protocol`.
 
-protocol        what both ends say before the connection is open: pure
-carry           passes on the bytes
+protocol        the handshake (no IO)
+carry           forwards the bytes
 dial            the silo's end: opens a tunnel, or names the hop that has failed
-password_guard  holds back a password that the proxy has refused
+password_guard  avoids resending a password that the proxy has rejected
 
 The hub's end is `hub.entrance`.
 """

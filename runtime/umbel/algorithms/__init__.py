@@ -1,6 +1,6 @@
-"""Creates a strategy by its name: a built-in one, or a user's class named as ``module:Class``.
+"""The built-in strategies, and the lookup of a strategy by name or by ``module:Class``.
 
-Begin at `fedavg`. Each family has one file, and `algorithm` is the base class of those with client-side logic.
+Start with `fedavg`. Each family has one file, and `algorithm` is the base class of algorithms with client-side logic.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Statistics and models of tables, from sums. `app` and `program` run the steps of ``spec.analysis``.
+"""Federated analytics: computes statistics and fits models on tabular data from sums over the silos.
 
-Both are imported on first use, since they need the extra `tables`, and `report` does not. Begin at `driver`.
+`app` and `program` run the steps of ``spec.analysis``. Both are imported lazily, because they need the extra `tables`,
+and `report` does not. Start with `driver`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The command `umbel`. Begin at `main`, which lists the subcommands, and imports each only when it is used."""
+"""The `umbel` command-line interface. Start with `main`, which lists the subcommands and imports them lazily."""

@@ -1,4 +1,4 @@
-"""Small helpers that the other folders and the control plane share. They import nothing else of Umbel.
+"""Utilities shared by the runtime and the control plane. They import nothing else from Umbel.
 
-There is no order in which to read them: open the one that your code imports.
+The modules can be read in any order.
 """

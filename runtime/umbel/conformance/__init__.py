@@ -1,1 +1,1 @@
-"""Plays the server against one client, and finds out whether it follows the protocol. Begin at `runner`."""
+"""Protocol conformance tests, which act as the server for one client. Start with `runner`."""

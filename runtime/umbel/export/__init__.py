@@ -1,9 +1,9 @@
-"""`umbel export`: turns a job's model into a folder that loads without Umbel. Begin with `folder`.
+"""`umbel export`: turns a job's model into a folder that loads without Umbel. Start with `folder`.
 
-source      finds the model's file, its record, and the settings with which the job has built it
-folder      starts the child process, and puts the finished folder in its place
+source      locates the model file, its record, and the settings that the model was built with
+folder      starts the child process, and moves the finished folder into place
 card        writes the model card
-messages    what the two processes tell each other
+messages    messages between the two processes
 __main__    the child process, which runs the job's code
-formats     loads the file into the model, and saves that by its framework's own means
+formats     loads the weights into the model, and saves it in the framework's native format
 """

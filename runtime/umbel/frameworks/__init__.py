@@ -1,13 +1,13 @@
-"""Connects the user's framework to the engine, which never imports this folder.
+"""Adapters between ML frameworks and the engine. The engine never imports this package.
 
-Each framework has a folder, which is imported only when it is used. Its ``adapter`` makes a client from the functions
-that `federate` is given. The floors, from the top:
+Each framework has a lazily imported subpackage. Its ``adapter`` builds a client from the functions passed to
+`federate`. The layers, from the top:
 
-- `lightning`, `transformers`: the adapters for trainers, which build on that for torch
+- `lightning`, `transformers`: the adapters for trainers, which build on the torch adapter
 - `torch`, `keras`, `jax`, `sklearn`, `flower`: the other adapters
-- `trainer_hooks`: connects a trainer to the round, whoever has made it
+- `trainer_hooks`: connects a trainer to the round, whether an adapter or the user created it
 - `inferred`: finds the state that a script keeps outside its model; frozen
-- `common`: what all adapters share
+- `common`: code shared by all adapters
 
-Begin at `common.adapter`.
+Start with `common.adapter`.
 """

@@ -1,16 +1,16 @@
-"""Builds the container image of a job, for `umbel build` and `umbel submit`. Begin with `building`.
+"""Builds the container image of a job, for `umbel build` and `umbel submit`. Start with `building`.
 
 building      the steps of a build, and whether one is needed
-notes         what the last image was made from
+notes         records the inputs of the last build
 recipe        writes a job's Containerfile
-base          chooses the image that it builds on
+base          chooses the base image
 packages      finds the packages that a manifest's settings need
 credentials   keeps credentials and data out of the image
-results       keeps the models, records and reports of jobs out of it
-context       predicts which files a builder gets
+results       keeps job models, records and reports out of the image
+context       predicts the files in the build context
 layers        searches a built image for files of the job's folder
-architecture  checks for which processor the image is built
-check         tries the image as a pod would, and compares the model with the server's memory
+architecture  checks the image's CPU architecture
+check         runs the image as a pod would, and checks that the model fits the server's memory
 pinning       writes the image's digest into the manifest
 builder       builds, runs and pushes with docker, podman or buildah
 requirements  in the image: installs what the job needs

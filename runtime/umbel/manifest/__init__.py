@@ -1,5 +1,5 @@
 """The fields of a FederatedJob manifest, with their checks and defaults. Import them from `umbel.job`.
 
-Begin at `fields.job`. Most defaults stand beside their fields. `strategies` has those of a strategy, and `resolve` the
-computed ones, such as the quorum.
+Start with `fields.job`. Most defaults are declared with their fields. `strategies` has the strategy defaults, and
+`resolve` computes derived defaults, such as the quorum.
 """

@@ -1,4 +1,4 @@
-"""Functions that split one dataset into parts, one for each client of an experiment. Begin with `partitioners`.
+"""Functions that split one dataset into parts, one for each client of an experiment. Start with `partitioners`.
 
 Each client computes the whole partition and takes its own part. This works because the same arguments give the same
 rows in every process and on every machine. The module imports nothing but NumPy.

@@ -1,4 +1,4 @@
-"""The processes in which the user's code of a program runs: one at the server, and one in each silo.
+"""The processes that run a program's user code: one at the server, and one in each silo.
 
-Begin at `at_server`.
+Start with `at_server`.
 """

@@ -1,10 +1,10 @@
 """The round engine, which decides when a round opens, closes or is abandoned. It does no IO and reads no clock.
 
-Begin at `engine`, which turns `events` into `actions`. `handlers` notes each event in the `state`, and `transitions`
-moves the job on from there. `attempt` is one try at a round, and `members` knows who can take part.
+Start with `engine`, which turns `events` into `actions`. `handlers` records each event in the `state`, and
+`transitions` advances the job. `attempt` is one attempt at a round, and `members` tracks who can take part.
 
-warnings  what the job warns of while it runs
-absences  counts the rounds without a silo
-budget    whose count of attempts ends a private job
+warnings  warnings for a running job
+absences  counts the rounds that a silo was missing from
+budget    decides whether the privacy budget allows another attempt
 scripts   the end of a job with scripts, and its closing round
 """

@@ -1,4 +1,4 @@
-"""The parts of `umbel run`: the run's directory, certificates and processes, and what the terminal shows.
+"""Implements `umbel run`: the run directory, certificates, processes and console output.
 
-Begin at `local`. `trial` and `alone` run one silo's code by itself, and `simulated` runs simulations.
+Start with `local`. `trial` and `alone` run one silo's code by itself, and `simulated` runs simulations.
 """

@@ -1,9 +1,9 @@
-"""Federates a training script as it is. Outside a job these functions do nothing, so the script still trains alone.
+"""Federates an existing training script. Outside a job these functions do nothing, so the script still trains alone.
 
-Begin with `run`.
+Start with `run`.
 
-In a job, the script runs once in each silo, and keeps running. At the end of a round it hands over its weights, and
-gets the global ones in place. Its optimizer, its schedulers and its variables simply live on.
+In a job, the script runs once in each silo, and keeps running. At the end of a round it sends its weights, and loads
+the global weights in place. Its optimizer, schedulers and variables persist across rounds.
 """
 
 # The docstring above is a part of the manual. To change this package, begin at `run`.

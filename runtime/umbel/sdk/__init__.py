@@ -1,1 +1,1 @@
-"""What a user's code imports: the client's interface and its context. Begin at `api`."""
+"""The API for user code: the client interface and its context. Start with `api`."""

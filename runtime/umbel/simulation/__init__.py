@@ -1,4 +1,4 @@
 """Simulates a job with virtual clients in virtual time. One process trains a population of any size.
 
-Begin at `simulator`.
+Start with `simulator`.
 """

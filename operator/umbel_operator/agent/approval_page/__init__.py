@@ -1,4 +1,4 @@
-"""The summary of a job for the data's owner: what it reads, what leaves the silo, and what protects it.
+"""The summary of a job for the data owner: what it reads, what leaves the silo, and what protects it.
 
-Begin at `overview`.
+Start with `overview`.
 """

@@ -1,4 +1,4 @@
-"""Hands requests to a silo's administrator, and finds the answers that hold. The hub can write neither of them.
+"""Queues approval requests for the silo's administrator, and looks up decisions. The hub can write neither.
 
-Begin at `queue`.
+Start with `queue`.
 """

@@ -1,6 +1,6 @@
-"""The silo's audit record: entries that are chained by hashes, and outlive jobs, pods and the agent.
+"""The silo's audit record: hash-chained entries that outlive jobs, pods and the agent.
 
-Begin at `entries`.
+Start with `entries`.
 """
 
 from umbel_operator.agent.audit.log import Audit

@@ -1,4 +1,4 @@
 """The backends of an agent, which run clients in a Kubernetes cluster, as processes, or as Slurm jobs.
 
-Begin at `base`.
+Start with `base`.
 """

@@ -1,4 +1,4 @@
-"""The running agent. Begin with `agent`, and then `worker`.
+"""The running agent. Start with `agent`, and then `worker`.
 
 agent          watches the hub, and has a worker for each FederatedClient
 worker         observes one client, decides, acts, and reports

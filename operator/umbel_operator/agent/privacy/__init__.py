@@ -1,1 +1,1 @@
-"""Grants a job its privacy terms, and debits the budget of its dataset. Begin at `granting`."""
+"""Grants a job its privacy terms, and debits the budget of its dataset. Start with `granting`."""

@@ -1,1 +1,1 @@
-"""The site file, in which a silo's administrator says what may run, and on which data. Begin at `site`."""
+"""The site file, in which a silo's administrator says what may run, and on which data. Start with `site`."""

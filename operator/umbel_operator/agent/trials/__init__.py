@@ -1,9 +1,9 @@
-"""Runs this silo's part of a job alone, for `umbel agent try`. The administrator's command does that, not the agent.
+"""Runs a job on this silo's data only, for `umbel agent try`. The command runs the trial, not the agent.
 
-Begin with `trial`.
+Start with `trial`.
 
-trial       one trial, and what each place does with it
-folders     the trials' folders in the state directory, by which they take turns with the clients
+trial       one trial, and the interface for running it
+folders     trial directories, which also coordinate queueing with the clients
 on_machine  as a process, or in a container
 on_slurm    as a Slurm job
 in_pod      as a pod

@@ -1,1 +1,1 @@
-"""Checks an agent, keeps it running, and removes it. Begin at `check`."""
+"""Agent maintenance: checks, service setup and uninstallation. Start with `check`."""

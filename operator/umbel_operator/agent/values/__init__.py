@@ -1,15 +1,15 @@
-"""The plain data that the agent's parts exchange. Nothing here does IO. Begin with `federatedclient`.
+"""Data classes shared by the agent's components. Nothing here does IO. Start with `federatedclient`.
 
-federatedclient    what the hub asks of this silo for one job
-managed_client     what a backend has observed of that job's client
-plan               what is to be done next
+federatedclient    the hub's request to this silo for one job
+managed_client     the client's state, as observed by a backend
+plan               the next actions
 identity           the client's key and certificate
 client_records     the records in a client's folder
-request            what the administrator is asked to approve
-answers            the administrator's answers
+request            an approval request
+answers            approvals and denials
 unrecorded         the administrator's decisions, until they are in the audit record
-snapshot_messages  what the program that runs a site's query is asked, and what it answers
-snapshot_state     where a client's snapshot stands, and the dataset that it becomes
-backend_error      a failure of a backend or a store, as the hub may hear of it
-printable          text from outside, made safe to show
+snapshot_messages  request and response of the query program
+snapshot_state     the status of a client's snapshot, and the resulting dataset
+backend_error      a backend or storage failure, in a form that may be reported to the hub
+printable          sanitizes untrusted text for display
 """

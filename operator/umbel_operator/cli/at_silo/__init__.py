@@ -1,1 +1,1 @@
-"""``umbel agent``: the commands of a silo's administrator. Begin at `agent`."""
+"""``umbel agent``: the commands of a silo's administrator. Start with `agent`."""

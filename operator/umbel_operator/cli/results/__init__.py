@@ -1,1 +1,1 @@
-"""``umbel model``: what jobs have left on their volumes at the hub. Begin at `model`."""
+"""``umbel model``: manages job results on the volumes at the hub. Start with `model`."""

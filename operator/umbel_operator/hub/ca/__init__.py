@@ -1,1 +1,1 @@
-"""The hub's CA: its keys, their rotation, and the certificates of clients. Begin at `hub_ca`."""
+"""The hub's CA: its keys, their rotation, and the certificates of clients. Start with `hub_ca`."""

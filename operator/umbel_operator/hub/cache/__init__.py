@@ -1,1 +1,1 @@
-"""The cache that holds the state of one job between two reconciles. Begin at `job_cache`."""
+"""The cache that holds the state of one job between two reconciles. Start with `job_cache`."""

@@ -1,1 +1,1 @@
-"""The control loops: they read the state of a job and carry out its plan. Begin at `controller`."""
+"""The control loops: they read the state of a job and execute its plan. Start with `controller`."""

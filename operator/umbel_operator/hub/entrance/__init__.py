@@ -1,9 +1,9 @@
-"""The one address of a hub. It passes tunnels on to the join service, the API server and the jobs' servers.
+"""The entrance, a hub's single endpoint. It forwards tunnels to the join service, the API server and job servers.
 
-Begin with `service`.
+Start with `service`.
 
-directory    who may reach what: pure
+directory    routing and access rules (no IO)
 service      accepts tunnels, within limits
 main         the process, which keeps the directory up to date
-certificate  the operator's part: a certificate for the outer TLS
+certificate  the outer TLS certificate, which the operator issues
 """

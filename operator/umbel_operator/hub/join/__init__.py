@@ -1,1 +1,1 @@
-"""The join service, which gives an invited silo its access to the hub, and renews it. Begin at `service`."""
+"""The join service, which gives an invited silo its access to the hub, and renews it. Start with `service`."""

@@ -1,1 +1,1 @@
-"""Builds the objects of one FederatedJob from its manifest. Pure. Begin at `server`."""
+"""Builds the objects of one FederatedJob from its manifest, without IO. Start with `server`."""

@@ -1,6 +1,6 @@
-"""Decides what a job needs next, and what its status says. Pure.
+"""Computes a job's next actions and its status, without IO.
 
-Begin with `reconcile`, which returns a `plan`. It asks, in this order, and gathers the answers in a `view`:
+Start with `reconcile`, which returns a `plan`. It calls these modules in order, and collects their results in a `view`:
 
 1. `participants`: which silos take part, and which of them are ready?
 2. `job_stage`: has the job ended, and should its server run? `server_pod` reads the pod's state for it.

@@ -1,1 +1,1 @@
-"""Watches the hub's Silos, their agents' Leases and their FederatedClients. Begin at `silo_registry`."""
+"""Watches the hub's Silos, their agents' Leases and their FederatedClients. Start with `silo_registry`."""

@@ -1,4 +1,4 @@
-"""The step `describe`: counts, moments, percentiles, histograms, cross tables and correlations.
+"""The `describe` step: counts, moments, percentiles, histograms, cross tables and correlations.
 
-Begin at `questions`.
+Start with `questions`.
 """

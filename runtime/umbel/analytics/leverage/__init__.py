@@ -1,4 +1,4 @@
-"""The check that a model's terms set no small group of rows apart. It applies to exact and to rounded results.
+"""Checks that a model's terms do not single out a small group of rows, for both exact and rounded results.
 
-Begin at `model_check`.
+Start with `model_check`.
 """

@@ -1,4 +1,7 @@
-"""Presents the result of an analysis. ``result`` is the content of result.json. Begin at `document`."""
+"""Renders the report of an analysis.
+
+Throughout the package, ``result`` is the content of result.json. Start with `document`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Gradient-boosted trees from summed histograms. `program.boost` asks, and `questions.TreeQuestions` answers.
+"""Trains gradient-boosted trees from summed histograms.
 
-Begin with `program`.
+Start with `program`, whose `boost` runs at the server. `questions.TreeQuestions` answers it in each silo.
 
 Silos send integers only, so the model does not depend on how the rows are split among them.
 """

@@ -1,4 +1,4 @@
 """A client's sessions with its server.
 
-Begin at `member`, which reconnects until the job has ended. `training_member` adds the messages of a training job.
+Start with `member`, which reconnects until the job has ended. `training_member` adds the messages of a training job.
 """

@@ -1,5 +1,6 @@
-"""Decides when a silo can take part: its own rules, measurements of the machine, and the decision. The server only
-learns that a task was declined.
+"""Decides whether a silo can take part now, from its eligibility rules and the machine's state.
 
-Begin at `guard`.
+The server learns only that a task was declined.
+
+Start with `guard`.
 """

@@ -1,1 +1,1 @@
-"""Holds a client to the terms that its silo has approved: masks, noise and the budget. Begin at `protection`."""
+"""Enforces the privacy terms that the silo has approved: masks, noise and the budget. Start with `protection`."""

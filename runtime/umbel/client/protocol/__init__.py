@@ -1,8 +1,8 @@
-"""What passes between a client and its server, as the wire process holds it. Begin at `running_task`.
+"""The client's protocol state: messages, tasks, transfers and the session. Start with `running_task`.
 
 messages        translates between the protocol's messages and the client's own types
-running_task    a task from the server, and how far its work is
-reuse           whether the work for one task also serves the next
+running_task    a task from the server, and its progress
+reuse           decides whether one task's result can be reused for the next
 transfer        the received model, and the update to send
-current_link    the session through which to send, which comes and goes
+current_link    the current session, which changes with each reconnect
 """

@@ -1,1 +1,1 @@
-"""What a client tells its silo's administrator and agent. None of it goes to the server. Begin at `notices`."""
+"""Notices and status for the silo's administrator and agent, never sent to the server. Start with `notices`."""

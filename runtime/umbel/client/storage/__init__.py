@@ -1,1 +1,1 @@
-"""What a client keeps on disk: its state between rounds, and the final model. Begin at `client_files`."""
+"""Stores a client's state between rounds, and the final model. Start with `client_files`."""

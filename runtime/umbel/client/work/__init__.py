@@ -1,1 +1,1 @@
-"""The tasks of a training job, from the download of the model to the upload of the result. Begin at `task_runner`."""
+"""Runs training tasks, from model download to result upload. Start with `task_runner`."""

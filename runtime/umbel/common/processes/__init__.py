@@ -1,7 +1,7 @@
-"""Starts child processes, talks to them, and sees to it that none is left behind. Begin at `child`.
+"""Starts child processes, communicates with them, and prevents orphans. Start with `child`.
 
-child       a child that answers requests, and their protocol
+child       a child process that serves requests, and its protocol
 spawn       starts a module from an event loop, as a fork if it can
 popen       starts a module without an event loop
-lifeline    ends a child with its parent; `spawn` and `popen` give it to every child
+lifeline    terminates a child when its parent exits; used by `spawn` and `popen`
 """

@@ -1,1 +1,1 @@
-"""Asks and answers the questions of a program, without IO or clock. Begin at `engine`."""
+"""Asks and answers the questions of a program, without IO or clock. Start with `engine`."""

@@ -1,15 +1,15 @@
-"""Loads the trained values into a model, and saves it. This runs in the process in which the job's code has built it.
+"""Loads trained weights into a model and saves it, in the process where the job's code built the model.
 
-Begin with `checks`.
+Start with `checks`.
 
-checks     whether the code still makes the model of the file
+checks     verifies that the job's code still builds a model that matches the file
 tensors    plain arrays, for JAX, NumPy and any other client
 keras, sklearn, torch    a model of that framework; using one of these modules imports it
-estimator_code    the lines that build an estimator again
+estimator_code    generates the code that reconstructs an estimator
 transformers, peft, own_format    the torch modules that have `save_pretrained`
 state_dict    any other torch module
-adapter_base    where an adapter finds its base model
-reloading  loads their folders as a user would, and compares
+adapter_base    locates an adapter's base model
+reloading  reloads an exported folder as a user would, and compares the models
 classes    where the model's classes are defined
 """
 

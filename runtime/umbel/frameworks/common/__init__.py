@@ -1,1 +1,1 @@
-"""What the adapters of all frameworks share. Begin at `adapter`."""
+"""Code shared by all framework adapters. Start with `adapter`."""

@@ -1,1 +1,1 @@
-"""Runs apps that were written for Flower. Begin at `client`."""
+"""Runs apps that were written for Flower. Start with `client`."""

@@ -1,7 +1,7 @@
-"""Infers what a script keeps from epoch to epoch outside its model, and carries it from round to round.
+"""Detects training state outside a script's model, and carries it from round to round.
 
-`federate` calls ``train`` anew in each round, so it has to find this state itself. This folder is frozen: mend a bug in
-what it does, but teach it no new case. Only `federate` imports it.
+`federate` calls ``train`` again in each round, so it has to find this state itself. This package is frozen: fix bugs,
+but add no new cases. Only `federate` imports it.
 
-Begin at `torch.script_state`.
+Start with `torch.script_state`.
 """

@@ -1,1 +1,1 @@
-"""Support for JAX. Begin at `adapter`."""
+"""Support for JAX. Start with `adapter`."""

@@ -1,1 +1,1 @@
-"""Support for Keras 3. Begin at `adapter`."""
+"""Support for Keras 3. Start with `adapter`."""

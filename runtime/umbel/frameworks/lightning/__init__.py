@@ -1,1 +1,1 @@
-"""Support for Lightning. Begin at `adapter`."""
+"""Support for Lightning. Start with `adapter`."""

@@ -3,5 +3,5 @@
 The adapter patches methods of the estimator that `train` gets. If `train` pickles it, the file names the functions and
 attributes of those patches, such as `columns._note`. So these names have to stay.
 
-Begin at `adapter`.
+Start with `adapter`.
 """

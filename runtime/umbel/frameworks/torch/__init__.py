@@ -1,1 +1,1 @@
-"""Support for PyTorch, on which that for Lightning and transformers builds. Begin at `adapter`."""
+"""Support for PyTorch, which the Lightning and transformers adapters build on. Start with `adapter`."""

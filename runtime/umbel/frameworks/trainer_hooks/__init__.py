@@ -1,4 +1,4 @@
-"""Connects a trainer of Lightning or transformers to the round, whether an adapter has made it or the user's `train`.
+"""Connects a Lightning or transformers trainer to the round, whether an adapter or the user's `train` created it.
 
-So these lie below the adapter for torch, on which the adapters for the two libraries build.
+This package is therefore a layer below the torch adapter, which both libraries' adapters build on.
 """

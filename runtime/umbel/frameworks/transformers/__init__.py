@@ -1,1 +1,1 @@
-"""Support for the `Trainer` of Hugging Face. Begin at `adapter`."""
+"""Support for the `Trainer` of Hugging Face. Start with `adapter`."""

@@ -1,4 +1,4 @@
-"""Checks a manifest beyond its single fields: which settings exclude each other, and which are risky.
+"""Cross-field validation of a manifest: incompatible settings and risky settings.
 
-Begin at `consistency`. `risks` has the warnings before a job.
+Start with `consistency`. `risks` has the warnings shown before a job starts.
 """

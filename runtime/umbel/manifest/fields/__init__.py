@@ -1,1 +1,1 @@
-"""The pydantic models of a manifest's fields, and the types that they share. Begin at `job`."""
+"""The pydantic models of a manifest's fields, and the types that they share. Start with `job`."""

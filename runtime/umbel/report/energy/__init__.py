@@ -1,1 +1,1 @@
-"""What a job's energy and CO2e are estimated from: power, networks and the grids of countries."""
+"""Inputs for a job's energy and CO2e estimates: power draw, network energy and national grid intensities."""

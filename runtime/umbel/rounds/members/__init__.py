@@ -1,4 +1,4 @@
 """Keeps track of a job's members and selects those that train. They are silos, devices or virtual clients.
 
-Begin at `membership`, which also says how long an absent silo is waited for. `pool_membership` selects devices.
+Start with `membership`, which also says how long an absent silo is waited for. `pool_membership` selects devices.
 """

@@ -1,6 +1,6 @@
 """Trains one silo's part of a job alone: in a trial, and for the baselines of a local run or a simulation.
 
-Begin with `training`.
+Start with `training`.
 
 training  the plan, the clients and the rounds
 model     the file of the trained model, and its record

@@ -1,1 +1,1 @@
-"""What is checked and estimated before a run starts. Begin at `estimate`."""
+"""Checks and resource estimates before a run starts. Start with `estimate`."""

@@ -1,4 +1,4 @@
-"""Silos of `umbel run` on other machines: the side of the run, that of the silo, and the file between them.
+"""Lets silos on other machines join `umbel run`: the host side, the silo side, and the file that connects them.
 
-Begin at `hosting`.
+Start with `hosting`.
 """

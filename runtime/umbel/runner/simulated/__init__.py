@@ -1,1 +1,1 @@
-"""Runs simulations and comparisons of them, in the directory of a run. Begin at `simulation`."""
+"""Runs simulations and comparisons of them, in the directory of a run. Start with `simulation`."""

@@ -1,4 +1,4 @@
-"""`umbel.script.attach`: a trainer owns its loop, so its callbacks do what a script's own loop would. Begin with `run`.
+"""Implements `umbel.script.attach` with callbacks, because a trainer owns its training loop. Start with `run`.
 
 run           the rounds, the pooled metrics and the restart, which all trainers share
 final_validation    the last model's metrics, from a validation after the training

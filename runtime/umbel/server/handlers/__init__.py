@@ -1,1 +1,1 @@
-"""Answers the members' requests: sessions, downloads and uploads. Begin at `federation_service`."""
+"""Handles client requests: sessions, downloads and uploads. Start with `federation_service`."""

@@ -1,1 +1,1 @@
-"""The members now: their sessions, and whom the server waits for or sends away. Begin at `sessions`."""
+"""Tracks the members' sessions, and which members the server waits for or turns away. Start with `sessions`."""

@@ -1,1 +1,1 @@
-"""The server of a job with a program. Begin at `server`."""
+"""The server of a job with a program. Start with `server`."""

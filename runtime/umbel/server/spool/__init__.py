@@ -1,10 +1,10 @@
-"""The encrypted spool, with which the server's memory does not depend on the model (``spec.server.spool``).
+"""The encrypted spool, which makes server memory independent of model size (``spec.server.spool``).
 
-Begin with `receiving`.
+Start with `receiving`.
 
 Without it, the server holds the model, a sum of 8 bytes for each weight, and two updates in memory. With it:
 
-- Each upload goes to a file without a name, encrypted under a key of its own (`encrypted_file`).
+- Each upload goes to an anonymous file, encrypted with its own key (`encrypted_file`).
 - It is decoded and checked block by block (`receiving`).
 - When the round closes, each block of the next model is computed from that block of every accepted update
   (`umbel.aggregation.spooled_sum`). Then the keys are dropped.

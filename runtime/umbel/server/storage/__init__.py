@@ -1,1 +1,1 @@
-"""What the server stores: checkpoints, history and models. Begin at `checkpoint_store`."""
+"""Server storage for checkpoints, history and models. Start with `checkpoint_store`."""

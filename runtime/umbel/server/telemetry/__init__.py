@@ -1,1 +1,1 @@
-"""What the server publishes: status, metrics, logs and traces. Begin at `publication`."""
+"""Server telemetry: status, metrics, logs and traces. Start with `publication`."""

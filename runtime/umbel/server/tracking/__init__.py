@@ -1,1 +1,1 @@
-"""Sends what a job has released to the experiment trackers of ``spec.tracking``. Begin at `follower`."""
+"""Sends a job's published results to the experiment trackers of ``spec.tracking``. Start with `follower`."""

@@ -1,1 +1,1 @@
-"""Holds the updates that are arriving, and decides which upload gets memory. Begin at `incoming`."""
+"""Buffers incoming updates, and decides which upload gets memory. Start with `incoming`."""

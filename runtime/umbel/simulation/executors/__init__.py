@@ -1,1 +1,1 @@
-"""Where virtual clients run: in worker processes or on a Dask cluster. Begin at `executor`."""
+"""Runs virtual clients in worker processes or on a Dask cluster. Start with `executor`."""

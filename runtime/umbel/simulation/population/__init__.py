@@ -1,1 +1,1 @@
-"""The virtual clients: their names, their examples and their devices. Begin at `members`."""
+"""The virtual clients: their names, their examples and their devices. Start with `members`."""

@@ -1,4 +1,4 @@
-"""Loads one sheet of a workbook, in memory that grows with its filled cells and not with its extent.
+"""Loads one sheet of a workbook, using memory in proportion to its nonempty cells rather than its dimensions.
 
-Begin at `sheet`.
+Start with `sheet`.
 """

@@ -1,1 +1,1 @@
-"""The transport over gRPC. Begin at `transport`."""
+"""The transport over gRPC. Start with `transport`."""

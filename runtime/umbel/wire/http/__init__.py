@@ -1,1 +1,1 @@
-"""The transport over HTTP/1.1 and HTTP/2. Begin at `transport`."""
+"""The transport over HTTP/1.1 and HTTP/2. Start with `transport`."""

@@ -1,12 +1,12 @@
-"""What the backends without a cluster have in common: a folder for each client in the agent's state directory.
+"""Code shared by the non-Kubernetes backends, which keep a folder per client in the agent's state directory.
 
-Begin with `folder_client`.
+Start with `folder_client`.
 
-folder_client   one client, and the actions that it needs: pure
-actions         the actions that a plan may contain, and carrying them out
-client_command  the client's command line and environment: pure
-restarts        when a client that ended is started again: pure
-disk_errors     translates errors of the disk for the hub
+folder_client   plans the actions for one client (no IO)
+actions         defines and executes a plan's actions
+client_command  the client's command line and environment (no IO)
+restarts        the restart policy (no IO)
+disk_errors     translates disk errors for the hub
 process_table   the processes of the machine
 abandoned_snapshots  removes the snapshots that killed trials have left
 """

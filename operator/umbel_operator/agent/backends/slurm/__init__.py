@@ -1,11 +1,13 @@
-"""Runs clients as jobs of a Slurm cluster. The agent runs on a login node as an ordinary user, and its state directory
-is visible on the compute nodes. Begin with `slurm_client`.
+"""Runs clients as Slurm jobs.
 
-slurm_client  one client, and the actions that it needs: pure
-jobs          the jobs of all clients at the scheduler: pure
-job           a client's batch script and its options: pure
-container     the same in the job's image: pure
-queue         the scheduler's queue as it was seen last
-backend       observes the clients and carries out the actions
+The agent runs on a login node as an ordinary user, and its state directory is visible on the compute nodes. Start with
+`slurm_client`.
+
+slurm_client  plans the actions for one client (no IO)
+jobs          the jobs of all clients at the scheduler (no IO)
+job           a client's batch script and its options (no IO)
+container     the batch script for a client in a container (no IO)
+queue         the last observed state of the scheduler's queue
+backend       observes the clients and executes the actions
 scheduler/    Slurm's commands: their options, output and errors
 """

@@ -1,13 +1,14 @@
-"""The program that runs a site's query and writes its rows to a file. Begin with `export`.
+"""The program that runs a site's query and writes its rows to a file. Start with `export`.
 
-Every database's rows first become lines of the same kind of CSV. Those are what the digest covers, whatever the format.
+Rows from every database are first converted to one CSV dialect. The digest covers these lines, whatever the output
+format.
 
-main           watches the time, and answers
-export         the way from the query to the file
+main           entry point: enforces the timeout, and reports the outcome
+export         the pipeline from query to file
 connection     connects, and explains the database's errors
-error_codes    tells an outage from a refused login
-query_rows     the rows of any database, through SQLAlchemy
-postgres_rows  those of PostgreSQL, through the much faster COPY
-mysql_rows     those of MariaDB and MySQL, with their limit of time
+error_codes    distinguishes an outage from a rejected login
+query_rows     reads from any database through SQLAlchemy
+postgres_rows  reads from PostgreSQL with the much faster COPY
+mysql_rows     reads from MariaDB and MySQL, with their query timeout
 parquet_sink   turns the lines into typed columns
 """

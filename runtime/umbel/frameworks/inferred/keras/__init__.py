@@ -1,4 +1,4 @@
 """The state of a Keras script: schedules, optimizers, callbacks, frozen layers and adapted statistics.
 
-Begin at `keras_schedules`.
+Start with `keras_schedules`.
 """

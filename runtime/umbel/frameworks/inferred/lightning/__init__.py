@@ -1,1 +1,1 @@
-"""The state of a Lightning script that a new `Trainer` would lack. Begin at `epochs`."""
+"""The state of a Lightning script that a new `Trainer` would lack. Start with `epochs`."""

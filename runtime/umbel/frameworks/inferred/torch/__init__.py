@@ -1,1 +1,4 @@
-"""The state of a PyTorch script: optimizers, schedulers, loss scales and declared objects. Begin at `script_state`."""
+"""The state of a PyTorch script: optimizers, schedulers, loss scales and declared objects.
+
+Start with `script_state`.
+"""

@@ -1,1 +1,1 @@
-"""The state of a Hugging Face script that a new `Trainer` would lack. Begin at `trainer_callbacks`."""
+"""The state of a Hugging Face script that a new `Trainer` would lack. Start with `trainer_callbacks`."""

@@ -1,4 +1,4 @@
-"""Calls a batch scheduler through its commands. Begin with `base`.
+"""Calls a batch scheduler through its commands. Start with `base`.
 
 base        the interface `BatchScheduler`, and its errors
 slurm       its implementation with sbatch, squeue, scancel and sacct
