@@ -5,6 +5,8 @@ The tests make the calls of a trainer's callbacks, and a list of tasks stands in
 
 from __future__ import annotations
 
+import re
+from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +16,23 @@ import pytest
 
 from umbel.script.messages import Checkpoint, ScriptTask, Trained, Validated
 from umbel.script.trainers import TrainerRun
+from umbel.script.trainers import run as run_module
 from umbel.script.weights import TreeWeights
 
 STEPS = 4  # in a round
+# The methods in the table, by the short names that the tests use.
+METHODS = {
+    "step": "step",
+    "begin": "begin_round",
+    "end": "end_round",
+    "pool": "pool_metrics",
+    "again": "begin_again",
+    "test": "begin_test",
+    "other": "check_validated_weights",
+}
+STATE_GROUPS = {"idle": ["READY", "EXCHANGED", "REPORTED"], "open": ["TRAINING", "REPEATING", "CAPPED", "SKIPPING"]}
+
+Transition = tuple[str, str, str]  # the state before, the method, and the state after
 
 
 def task(kind: Any, round_: int, **fields: Any) -> ScriptTask:
@@ -67,12 +83,18 @@ def make_run(client: Any) -> TrainerRun:
 
 def follow(client: ListedTasks, calls: str) -> str:
     """Makes the calls on a new run, and returns its state after each."""
+    return " ".join(state for state, _ in trace(client, calls.split())[1:])
+
+
+def trace(client: ListedTasks, calls: list[str]) -> list[tuple[str, int]]:
+    """Returns a new run's state and its number of sent answers, at the start and after each call."""
     model = {"w": np.zeros(1)}
     run = make_run(client)
 
     def validate_other_weights() -> None:
         model["w"] += 1
         run.check_validated_weights()
+        model["w"] -= 1  # like a callback that swaps in its average only for the validation
 
     by_name: dict[str, Callable[[], object]] = {
         "begin": lambda: run.begin_round(STEPS),
@@ -87,14 +109,54 @@ def follow(client: ListedTasks, calls: str) -> str:
     with run.fitting("fit"):
         run.start(TreeWeights(model), 16)
         assert run.state.name == "READY"
-        for call in calls.split():
+        states.append((run.state.name, len(client.answers)))
+        for call in calls:
             by_name[call]()
-            states.append(run.state.name)
-    return " ".join(states)
+            states.append((run.state.name, len(client.answers)))
+    return states
+
+
+def documented_transitions() -> set[Transition]:
+    """Parses the table in the module's docstring, and expands "idle" and "open" to their states."""
+    rows = re.findall(r"^ *(\w+)  +(\w+)  +([A-Z]+)  ", run_module.__doc__ or "", re.MULTILINE)
+    return {(state, method, after) for before, method, after in rows for state in STATE_GROUPS.get(before, [before])}
+
+
+def explore(folder: Path, tasks: list[ScriptTask], resumed: Checkpoint | None = None) -> Iterator[Transition]:
+    """Tries every call in every reachable state, and yields the calls that change the state or send an answer."""
+    paths: deque[list[str]] = deque([call] for call in METHODS)
+    visited = set()
+    while paths:
+        calls = paths.popleft()
+        *_, before, after = trace(ListedTasks(folder, tasks, resumed), calls)
+        if after != before:
+            yield before[0], METHODS[calls[-1]], after[0]
+        if after not in visited:
+            visited.add(after)
+            # A trainer begins a round or a test only when no round is open.
+            excluded = ("begin", "test") if after[0] in STATE_GROUPS["open"] else ()
+            paths.extend([*calls, call] for call in METHODS if call not in excluded)
 
 
 ONE_ROUND = [task("train", 1), task("evaluate", 1), task("finish", 1)]
 CUT_SHORT = [task("train", 1, most_steps=2), *ONE_ROUND[1:]]
+
+
+def test_the_table_lists_exactly_the_transitions_that_the_code_makes(tmp_path: Path) -> None:
+    deadline = task("train", 1, most_steps=1)
+    later_tasks = [task("evaluate", 1), task("train", 2), task("evaluate", 2), task("finish", 2)]
+    before_restart = ListedTasks(tmp_path, [deadline, *later_tasks])
+    follow(before_restart, "begin step end")
+    (update,) = before_restart.list_answers(Trained)
+
+    observed = {
+        *explore(tmp_path, [deadline, *later_tasks]),
+        *explore(tmp_path, [deadline, task("train", 1), *later_tasks]),  # round 1 has a second attempt
+        *explore(tmp_path, later_tasks, resumed=update.checkpoint),
+    }
+
+    # This call only reloads the model, so `explore` cannot see it. `test_transitions` covers it.
+    assert observed == documented_transitions() - {("EXCHANGED", "begin_test", "EXCHANGED")}
 
 
 @pytest.mark.parametrize(
@@ -105,7 +167,7 @@ CUT_SHORT = [task("train", 1, most_steps=2), *ONE_ROUND[1:]]
         (ONE_ROUND, "begin end begin step end", "TRAINING EXCHANGED CAPPED SKIPPING EXCHANGED", [0], 0),
         (ONE_ROUND, "begin step again begin step end", "TRAINING TRAINING READY TRAINING TRAINING EXCHANGED", [1], 0),
         (ONE_ROUND, "begin end other pool test", "TRAINING EXCHANGED REPORTED REPORTED EXCHANGED", [0], 0),
-        ([task("evaluate", 0), task("finish", 0)], "test pool", "EXCHANGED REPORTED", [], 1),
+        ([task("evaluate", 0), task("finish", 0)], "test test pool", "EXCHANGED EXCHANGED REPORTED", [], 1),
     ],
     ids=["ordinary", "deadline", "job ended", "begun again", "other weights", "initial model"],
 )
