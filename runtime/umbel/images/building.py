@@ -14,7 +14,7 @@ from umbel.common import files
 from umbel.errors import CliError
 from umbel.images import architecture, base, check, context, credentials, notes, pinning, recipe, results
 from umbel.images.builder import REFERENCE, Builder, BuilderFailed, CodeFailed, registry_of
-from umbel.images.packages import needed_extras
+from umbel.images.packages import extras_to_install
 from umbel.images.requirements import EXTRAS
 from umbel.job import FederatedJob, load
 
@@ -61,7 +61,7 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     left_out, are_listed = _keep_private_files_out(job, containerfile, builder)
     inputs = _digest_inputs(manifest, job, containerfile, settings)
 
-    arguments = _list_arguments(job) | {"BASE": _choose_base(builder, containerfile, settings, asked)}
+    arguments = _list_arguments(job, manifest.parent) | {"BASE": _choose_base(builder, containerfile, settings, asked)}
     try:
         with contextlib.ExitStack() as stack:
             folder = manifest.parent
@@ -84,9 +84,9 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     return pinned
 
 
-def _list_arguments(job: FederatedJob) -> dict[str, str]:
+def _list_arguments(job: FederatedJob, folder: Path) -> dict[str, str]:
     """Returns the arguments of the Containerfile that follow from the manifest."""
-    return {"UMBEL_APP": check.app_of(job), EXTRAS: ",".join(sorted({extra.name for extra in needed_extras(job)}))}
+    return {"UMBEL_APP": check.app_of(job), EXTRAS: ",".join(extras_to_install(job, folder))}
 
 
 def _digest_inputs(manifest: Path, job: FederatedJob, containerfile: Path, settings: BuildSettings) -> str:
@@ -96,7 +96,7 @@ def _digest_inputs(manifest: Path, job: FederatedJob, containerfile: Path, setti
         return ""
     initial_uri = job.spec.model.initial.uri or ""
     default_base = (metadata.version("umbel"), base.name_published())
-    of_job = (_list_arguments(job), job.spec.app.sample, initial_uri)
+    of_job = (_list_arguments(job, manifest.parent), job.spec.app.sample, initial_uri)
     arguments = [reference["repository"], settings.base or default_base, settings.options, of_job]
     return notes.digest_inputs(manifest, containerfile, initial_uri, arguments)
 

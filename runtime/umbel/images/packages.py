@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 
-from umbel.job import FederatedJob
+from umbel.job import FederatedJob, JobError, load
+
+MAX_MANIFEST_BYTES = 2**20  # a larger YAML file is data, and slow to parse
 
 
 class NeededExtra(NamedTuple):
@@ -30,3 +34,17 @@ def needed_extras(job: FederatedJob) -> Iterator[NeededExtra]:
     for field, uri in uris.items():
         if uri and uri.startswith("s3://"):
             yield NeededExtra("s3", "s3fs", field)
+
+
+def extras_to_install(job: FederatedJob, folder: Path) -> list[str]:
+    """Returns the sorted names of the extras that the job or another manifest in its folder needs.
+
+    All jobs of a folder then share one package layer, so a silo that has approved a training job has no packages to
+    review or pull for its evaluation.
+    """
+    jobs = [job]
+    for path in (*folder.glob("*.yaml"), *folder.glob("*.yml")):
+        with contextlib.suppress(OSError, JobError):  # not every YAML file is a manifest
+            if path.is_file() and path.stat().st_size <= MAX_MANIFEST_BYTES:
+                jobs.append(load(path))
+    return sorted({extra.name for each_job in jobs for extra in needed_extras(each_job)})

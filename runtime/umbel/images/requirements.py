@@ -12,6 +12,9 @@ from pathlib import Path
 from umbel.errors import CliError
 
 EXTRAS = "UMBEL_EXTRAS"  # an argument of the build: extras of the package umbel, between commas
+# With SOURCE_DATE_EPOCH, a .pyc file holds its source's hash instead of the installation time, so an unchanged package
+# has unchanged files. The date is in 1980, because a wheel that pip builds cannot store an earlier one.
+REPRODUCIBLE = {"SOURCE_DATE_EPOCH": "315619200", "PYTHONHASHSEED": "0"}
 NO_NETWORK = "if the build's containers get no network, give --build-option=--network=host"
 
 
@@ -40,10 +43,11 @@ def install(folder: Path) -> int:
         return 0
     own = f"umbel[{extras}]=={metadata.version('umbel')}"  # is installed; so pip respects its requirements
     pip = [sys.executable, "-m", "pip", "install", "--no-cache-dir", "--disable-pip-version-check", own, *wanted]
-    if subprocess.call(pip, cwd=folder) == 0:
+    environment = {**REPRODUCIBLE, **os.environ}
+    if subprocess.call(pip, cwd=folder, env=environment) == 0:
         return 0
     print("trying again, with other versions than those that Umbel is tested with", file=sys.stderr)
-    return subprocess.call(pip, cwd=folder, env={**os.environ, "PIP_CONSTRAINT": ""})
+    return subprocess.call(pip, cwd=folder, env={**environment, "PIP_CONSTRAINT": ""})
 
 
 if __name__ == "__main__":

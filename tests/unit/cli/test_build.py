@@ -356,6 +356,15 @@ def test_a_scripts_sample_goes_into_the_image_but_no_other_table(tmp_path: Path)
         credentials.refuse_in(containerfile, "docker")
 
 
+def test_the_manifests_of_a_folder_get_the_same_packages(job: Path, tmp_path: Path) -> None:
+    job.with_name("training.yaml").write_text(job.read_text() + "  prepare: {scaling: true}\n")
+    job.with_name("settings.yaml").write_text("rate: [")
+    job.with_name("classes.yml").write_bytes(b"- \xff")
+    install_docker(tmp_path, DOCKER)
+    assert run(["build", str(job), "--base=base"]) == 0
+    assert "--build-arg=UMBEL_EXTRAS=tables" in calls(tmp_path)["build"]
+
+
 def test_a_preparation_gets_the_reader_of_tables_and_is_not_called_checked(job: Path, tmp_path: Path, capsys) -> None:
     job.write_text(job.read_text() + "  prepare: {scaling: true}\n")
     install_docker(tmp_path, DOCKER)
