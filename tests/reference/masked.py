@@ -113,12 +113,13 @@ class MaskedDeployment(Deployment):
             running.work.call = Mock()  # it stands for the call that has returned in an earlier attempt
         now(self.protections[action.silo].admits(running))
         steps = running.work.steps
-        self.silos[action.silo].transfer.sha256 = self.subject(action)
+        self.silos[action.silo].transfer.sha256 = hashlib.sha256(self.broadcasts[task.model_version].tobytes()).digest()
         return super().perform(action, task, cut if steps is None else steps or None)
 
     def sealed(self, name: str, task: pb.Task, result):
         silo, work = self.silos[name], self.works[name]
         if work.reply is None:
+            silo.transfer.reply_bound = getattr(result, "reply_bound", 0.0)
             reply = messages.reply(work, self.uid, result, 0)
             work.reply = now(self.protections[name].seal(work, reply, silo.transfer))
         if isinstance(work.reply, pb.Decline):

@@ -332,6 +332,7 @@ class CheckedClient(Caller):
             by_trainer=notes.by_trainer,
             restored_round=notes.restored_round,
             lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
+            reply_bound=self._participant.reply_bound,
         )
         return reply, trained.states[0]
 

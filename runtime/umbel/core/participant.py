@@ -52,6 +52,11 @@ class Participant:
         return self._algorithm is not None and self._algorithm.records
 
     @property
+    def reply_bound(self) -> float:
+        """The largest magnitude that the algorithm allows in its vectors; 0 if it sends none."""
+        return float(self._algorithm.reply_bound(self._job.max_abs)) if self._algorithm and self._job.replies else 0.0
+
+    @property
     def has_personal_models(self) -> bool:
         """Whether clients evaluate something else than the global model."""
         return bool(self._job.local_parameters) or (self._algorithm is not None and self._algorithm.is_personal)

@@ -23,7 +23,7 @@ from umbel.manifest import strategies
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
-from umbel.secure_aggregation import census, masks
+from umbel.secure_aggregation import census, masks, server_parameters
 from umbel.secure_aggregation.carries import LongNumbers
 from umbel.secure_aggregation.identity import Identity, Objection
 from umbel.secure_aggregation.metric_words import MetricWords
@@ -65,7 +65,7 @@ class OpenSum:
 
     ``sum``: the silo's keys and shares; None once it is out, so that the secrets are gone. ``answers``: the silo's
     answers, by the digest of the server's step. ``steps``: the done and planned training steps behind the update.
-    ``metrics``: what the silo adds, if this is a sum of metrics.
+    ``metrics``: what the silo adds, if this is a sum of metrics. ``settings_digest``: see `digest_settings`.
     """
 
     id: bytes
@@ -73,6 +73,7 @@ class OpenSum:
     sum: SiloSum | None = None
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
     steps: list[int] = field(default_factory=list)
+    settings_digest: int = 0
     metrics: PendingMetrics | None = None
     min_survivors: int = 0  # see `MetricWords`
     revealed: bool = False
@@ -244,6 +245,8 @@ class MaskingSilo:
             1 <= examples <= terms.max_examples for examples in context.cohort.values()
         ):
             raise Objection("the cohort has a number of examples that no silo may declare")
+        if context.kind == UPDATES:
+            server_parameters.check_update_context(terms, context)
 
     def _check_encoding(self, silo_sum: SiloSum) -> None:
         if not silo_sum.has_carries and not self._old_encoding:
@@ -319,12 +322,15 @@ class MaskingSilo:
             raise Objection("this silo is out of the sum")
         if subject != open_sum.context.subject:
             raise Objection("this silo got another model or question than the one that all silos have signed")
-        if self.find_required_steps(open_sum) not in (None, open_sum.steps):
+        required_steps = self.find_required_steps(open_sum)
+        if required_steps is not None and self._journal.has_other_settings(open_sum.context, open_sum.settings_digest):
+            raise Objection(f"{REPEATED}, and the server has changed its settings since; {START_AGAIN}")
+        if required_steps not in (None, open_sum.steps):
             raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
         silo_masks = open_sum.sum.take_masks()
         if open_sum.context.kind == UPDATES:
             try:
-                self._journal.note_upload(open_sum.context, open_sum.steps)
+                self._journal.note_upload(open_sum.context, open_sum.steps, open_sum.settings_digest)
             except OSError as error:
                 raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
         numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()

@@ -1,4 +1,4 @@
-"""Turns a silo's results into what may leave it under secure aggregation, after checking that the task was approved."""
+"""Turns a silo's results into what may leave it under secure aggregation."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.common.closing import disclose_under_masks
 from umbel.core.task_batch import JoinedJob
+from umbel.secure_aggregation import server_parameters
 from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
 from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, has_buffers, layout_digest
@@ -36,24 +37,23 @@ def mask_update(
     model_digest: bytes,
     declared_examples: Collection[int],
     stopped: bool,
+    reply_bound: float,
     frames: Frames,
 ) -> tuple[pb.UpdateHeader, Callable[[], Iterator[Words]]]:
     """Returns a header without steps and metrics, and a function that yields the masked update. The metrics are kept
     for their own sum.
 
     ``declared_examples``: the numbers that this silo has declared lately. ``stopped``: the training was told to end
-    early. Raises Objection.
+    early. ``reply_bound``: as this silo's algorithm has computed it. Raises Objection.
     """
     context = open_sum.context
     query = job.query
-    _check_strategy(silo, task)
     # The task went to this silo alone, while all silos have signed the context. With other settings for one silo, a
     # server could make its update stand out of the sum.
     task_settings = (dict(task.strategy_parameters), task.rounds, layout_digest(job.algorithm, query))
     if task_settings != (dict(context.parameters), context.rounds, context.layout):
         raise Objection("this silo got other settings or layouts than those that all silos have signed")
-    if job.algorithm and dict(job.parameters) != dict(context.parameters):
-        raise Objection("this silo's algorithm has other parameters than those that all silos have signed")
+    server_parameters.check_algorithm(silo.terms, context, job, reply_bound)
     if context.cohort[silo.silo] not in declared_examples:
         raise Objection("the server gives this silo a weight that it has not declared")
     # Half precision has so few values that the server could search for those that give the weighted sum.
@@ -62,6 +62,7 @@ def mask_update(
     if open_sum.sum is not None and not open_sum.sum.has_carries and has_buffers(query):
         raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
+    open_sum.settings_digest = server_parameters.digest_settings(silo.terms, context, task)
     open_sum.steps = [header.steps_done, header.steps_planned]
     # Nothing says how far such a training came. A third element keeps a later, full one from matching in the journal.
     # Two stopped ones would match, but the client sends no partial result of a repeated training.
@@ -81,7 +82,6 @@ def mask_evaluation(
     silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, model_digest: bytes, blur: Blur
 ) -> pb.Evaluation:
     """Returns a report that says only that this silo has evaluated, and on which columns. Raises Objection."""
-    _check_strategy(silo, task)
     if report.num_examples > silo.terms.max_examples:
         raise UnfitUpdate("BAD_EXAMPLES")
     metrics = metrics_of(report, silo.terms.metrics)
@@ -93,12 +93,6 @@ def mask_evaluation(
         silo.pending_metrics[pb.SumContext.EVALUATION_METRICS].reducer.gains = gains
     fields = {name: getattr(report, name) for name in PLAIN_EVALUATION_FIELDS}
     return pb.Evaluation(**fields, num_examples=1)  # the real number is in the sum of metrics
-
-
-def _check_strategy(silo: MaskingSilo, task: pb.Task) -> None:
-    terms = silo.terms
-    if task.strategy != terms.strategy or not terms.parameters.items() <= dict(task.strategy_parameters).items():
-        raise Objection("the task has another strategy, or other parameters, than this silo has approved")
 
 
 def _store_metrics(

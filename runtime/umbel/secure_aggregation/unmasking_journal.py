@@ -4,8 +4,8 @@ Training is repeatable, so two sums over one model with different survivors woul
 therefore repeats a sum only with the same survivors, weights and steps. Any two groups of the threshold's size have a
 silo in common, so that this protects all of them.
 
-A silo's update can also be unmasked without its help, after it has left. So it notes the steps behind each update
-before it uploads that, and repeats them if a peer's journal says that the sum was unmasked.
+A silo's update can also be unmasked without its help, after it has left. So it notes the steps and settings behind
+each update before it uploads that, and keeps to them if a peer's journal says that the sum was unmasked.
 """
 
 from __future__ import annotations
@@ -59,33 +59,46 @@ class UnmaskingJournal:
 
     def __init__(self, lines: Iterable[str], append: Callable[[str], None]) -> None:
         self._append = append
-        self._entries: dict[str, JournalEntry] = {}
+        # By key and round. If only the latest were kept, the server could erase an entry by naming another round.
+        self._entries: dict[str, dict[int, JournalEntry]] = {}
         try:
             for key, fields in map(json.loads, lines):
-                self._entries[key] = JournalEntry(**fields)
+                self._remember(key, JournalEntry(**fields))
         except TypeError as error:
             raise ValueError(str(error)) from None
 
     def find(self, context: pb.SumContext) -> JournalEntry | None:
-        """Returns the latest sum of this kind over this model, from any round."""
-        return self._entries.get(_key(context))
+        """Returns the sum of this kind over this model in this round, or else the latest from another round."""
+        by_round = self._entries.get(_key(context), {})
+        return by_round.get(context.round) or next(reversed(by_round.values()), None)
 
     def write(self, context: pb.SumContext, entry: JournalEntry) -> None:
         self._store(_key(context), entry)
 
     def find_uploaded_steps(self, context: pb.SumContext) -> list[int] | None:
         """Returns the steps behind this silo's latest update for this round and model."""
-        entry = self._entries.get(UPLOAD + _key(context))
-        return entry.steps if entry and entry.round == context.round else None
+        entry = self._get(UPLOAD + _key(context), context.round)
+        return entry.steps if entry else None
 
-    def note_upload(self, context: pb.SumContext, steps: list[int]) -> None:
+    def has_other_settings(self, context: pb.SumContext, settings_digest: int) -> bool:
+        """Whether the latest update for this round and model had other settings. Releases before 0.9 noted none."""
+        entry = self._get(UPLOAD + _key(context), context.round)
+        return entry is not None and entry.numbers not in ([], [settings_digest])
+
+    def note_upload(self, context: pb.SumContext, steps: list[int], settings_digest: int) -> None:
         # It has the fields of an unmasked sum, so that earlier releases can still read the file.
-        self._store(UPLOAD + _key(context), JournalEntry(context.round, {}, [], steps))
+        self._store(UPLOAD + _key(context), JournalEntry(context.round, {}, [settings_digest], steps))
+
+    def _get(self, key: str, round_: int) -> JournalEntry | None:
+        return self._entries.get(key, {}).get(round_)
+
+    def _remember(self, key: str, entry: JournalEntry) -> None:
+        self._entries.setdefault(key, {})[entry.round] = entry
 
     def _store(self, key: str, entry: JournalEntry) -> None:
-        if self._entries.get(key) != entry:
+        if self._get(key, entry.round) != entry:
             self._append(json.dumps([key, asdict(entry)], separators=(",", ":")))
-            self._entries[key] = entry
+            self._remember(key, entry)
 
 
 def _key(context: pb.SumContext) -> str:

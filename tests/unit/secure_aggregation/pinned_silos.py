@@ -62,7 +62,9 @@ class Silo:
 
 def context(**changes) -> bytes:
     usual = {"job_uid": "uid", "round": 1, "threshold": 4, "cohort": dict.fromkeys(SILOS, 20), "subject": MODEL}
-    return pb.SumContext(kind=UPDATES, **usual | {"carries": True} | changes).SerializeToString(deterministic=True)
+    return pb.SumContext(
+        kind=UPDATES, **usual | {"carries": True, "parameters": TERMS.parameters} | changes
+    ).SerializeToString(deterministic=True)
 
 
 def all_keys(silos: dict[str, Silo], begin: bytes = context(), **to_some: bytes) -> pb.AllKeys:

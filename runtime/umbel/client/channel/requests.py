@@ -107,6 +107,7 @@ class TrainingReply:
     by_trainer: bool = False
     restored_round: int = 0
     lost_rounds: int = 0
+    reply_bound: float = 0.0  # see `Algorithm.reply_bound`
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,7 +35,7 @@ from umbel.common.protocol_features import CARRIES, CENSUS, SECURE_AGGREGATION
 from umbel.core.questions.answering import Answer
 from umbel.errors import CliError, UmbelError
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
-from umbel.secure_aggregation import answers, training
+from umbel.secure_aggregation import answers, server_parameters, training
 from umbel.secure_aggregation.identity import Identity, Objection
 from umbel.secure_aggregation.masking_silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
 from umbel.secure_aggregation.scaling_rule import MISMATCH, ScalingRule
@@ -171,7 +171,13 @@ class MaskedTasks:
         return open_sum
 
     async def prepare(self, running: RunningTask) -> None:
-        """Fixes how much a training has to do. Declines it if this silo is out of its sum."""
+        """Fixes how much a training has to do. Declines an invalid task, or one whose sum this silo has left."""
+        try:
+            server_parameters.check_task(self._terms, running.task)
+        except Objection as objection:
+            self._object(str(objection))
+            running.reply = running.declined(pb.DECLINE_ERROR)
+            return
         if running.task.phase != pb.TRAIN:
             return
         open_sum = await self.until(UPDATES, token_of(running.task), self.silo.knows_required_steps)
@@ -220,6 +226,7 @@ class MaskedTasks:
             model_digest=transfer.sha256,
             declared_examples=self.declared,
             stopped=running.work.was_stopped,
+            reply_bound=transfer.reply_bound,
             frames=partial(transfer.frames, gradients=header.gradients, buffer_values=True),
         )
         running.masked = partial(as_frames, blocks)

@@ -37,6 +37,7 @@ class Transfer:
         self.model = buffers.broadcast
         self.held = ""  # digest of the model in the buffer, in hex; "" if there is none
         self.sha256 = b""  # of the bytes that came; only under secure aggregation
+        self.reply_bound = 0.0  # the algorithm's, as the user's process has reported it with an update
         self.codec = job.codec
         self._buffers = buffers
         self._difference = Difference(job.model, up)
@@ -61,6 +62,7 @@ class Transfer:
     async def add_model_difference(self) -> None:
         """Turns the model in the buffer into the next one."""
         self.held = ""
+        self.sha256 = b""
         for _ in model_difference.apply(self.broadcast, self.model, self.model_difference):
             await asyncio.sleep(0)  # the session must go on meanwhile
         self.held = xxhash.xxh3_128_hexdigest(self.model.data)

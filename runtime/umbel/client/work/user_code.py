@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.client.channel.process import Died, DiskFault, Process
-from umbel.client.channel.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
+from umbel.client.channel.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, TrainingReply, to_result
 from umbel.client.protocol import messages
 from umbel.client.protocol.running_task import Reply, RunningTask, TaskWork
 from umbel.client.protocol.transfer import Transfer
@@ -138,6 +138,8 @@ class UserCode:
             raise
         except Died as error:
             result = self._after_death(running, error)
+        if isinstance(result, TrainingReply):
+            self.transfer.reply_bound = result.reply_bound
         reply = self._reply(running, result)
         if isinstance(reply, pb.UpdateHeader):
             self.receipt = reply.receipt
