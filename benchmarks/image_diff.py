@@ -43,6 +43,9 @@ def push_layer(url: str, path: str, content: bytes) -> tuple[dict[str, object], 
     """Returns the layer's descriptor, and its digest before compression."""
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
+        parent = tarfile.TarInfo(path.rpartition("/")[0])  # builders write an entry for each folder
+        parent.type = tarfile.DIRTYPE
+        tar.addfile(parent)
         header = tarfile.TarInfo(path)
         header.size = len(content)
         tar.addfile(header, io.BytesIO(content))

@@ -6,12 +6,14 @@ import gzip
 import hashlib
 import io
 import json
+import re
 import tarfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 from typing import Any
 
-from umbel_operator.image_diff.comparison import LayerReader
 from umbel_operator.image_diff.image import read_image
+from umbel_operator.image_diff.layer_reader import LayerReader
 from umbel_operator.image_diff.reference import ImageReference
 from umbel_operator.image_diff.report import report
 
@@ -29,8 +31,8 @@ def file(path: str, content: str | bytes = b"", **fields: Any) -> Member:
     return _header(path, size=len(data), **fields), data
 
 
-def folder(path: str) -> Member:
-    return _header(path, type=tarfile.DIRTYPE, mode=0o755), b""
+def folder(path: str, mode: int = 0o755, **fields: Any) -> Member:
+    return _header(path, type=tarfile.DIRTYPE, mode=mode, **fields), b""
 
 
 def link(path: str, target: str) -> Member:
@@ -48,8 +50,53 @@ def _header(path: str, **fields: Any) -> tarfile.TarInfo:
     return header
 
 
+def with_parents(members: Sequence[Member]) -> Iterator[Member]:
+    """Adds an entry for each parent folder that has none yet, as image builders do."""
+    seen = {PurePosixPath()}
+    for member in members:
+        path = PurePosixPath(member[0].name.lstrip("/"))
+        yield from (folder(str(parent)) for parent in reversed(path.parents) if parent not in seen)
+        seen.update([path, *path.parents])
+        yield member
+
+
 def layer(*members: Member, **options: Any) -> bytes:
-    """Returns the layer's archive, not compressed. ``options``: those of `tarfile.open`."""
+    """Returns an uncompressed layer with these entries and their parent folders."""
+    return bare_layer(*with_parents(members), **options)
+
+
+def encoded(member: Member, tar_format: int = tarfile.USTAR_FORMAT) -> bytes:
+    """Returns the blocks of one entry."""
+    header, data = member
+    return header.tobuf(tar_format) + data + bytes(-len(data) % 512)
+
+
+def patched(blocks: bytes, offset: int, value: bytes) -> bytes:
+    """Overwrites bytes of the first header, and corrects its checksum."""
+    result = bytearray(blocks)
+    result[offset : offset + len(value)] = value
+    result[148:156] = b" " * 8
+    result[148:156] = b"%06o\0 " % sum(result[:512])
+    return bytes(result)
+
+
+def pax_header(**records: str) -> bytes:
+    """Returns a PAX header for whichever entry follows."""
+    return encoded(file("unused", pax_headers=records), tarfile.PAX_FORMAT)[:-512]
+
+
+def gnu_name(path: str) -> bytes:
+    """Returns a GNU long name for whichever entry follows."""
+    return encoded(file("././@LongLink", f"{path}\0", type=tarfile.GNUTYPE_LONGNAME), tarfile.GNU_FORMAT)
+
+
+def listed_paths(lines: Sequence[str]) -> set[str]:
+    """Returns the paths that a diff lists as added, changed or deleted."""
+    return {match[1] for line in lines if (match := re.match(r"  (?:added|changed|deleted) +(/.*?): ", line))}
+
+
+def bare_layer(*members: Member, **options: Any) -> bytes:
+    """Returns an uncompressed layer with only these entries. ``options`` go to `tarfile.open`."""
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w", **options) as tar:
         for header, data in members:
@@ -100,10 +147,12 @@ class Images:
         self.manifests[digest_of(data)] = data
         return {"mediaType": media_type, "digest": digest_of(data), "size": len(data)}
 
-    def diff(self, old: Descriptor, new: Descriptor, within: Sequence[str] = ()) -> list[str]:
+    def diff(
+        self, old: Descriptor, new: Descriptor, within: Sequence[str] = (), *, list_all: bool = False
+    ) -> list[str]:
         """Compares two of the images without a registry."""
         images = [read_image(_Source(self, descriptor["digest"])) for descriptor in (old, new)]
-        return report(*images, LayerReader(lambda _: None), within)
+        return report(*images, LayerReader(lambda _: None), within, list_all=list_all)
 
     def was_downloaded(self, archive: bytes) -> bool:
         return digest_of(gzipped(archive)) in self.downloaded

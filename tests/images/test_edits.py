@@ -5,6 +5,7 @@ A web server on loopback stands for a hub of pretrained weights. It counts the d
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 import http.server
@@ -14,12 +15,14 @@ import random
 import tarfile
 import threading
 import urllib.request
+import zipfile
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 import engines
 import pytest
+from hand_made_images import listed_paths
 from umbel_cluster import images
 from umbel_cluster.ports import free_port
 
@@ -28,6 +31,12 @@ from umbel.images.builder import Builder
 from umbel.images.building import BuildSettings, is_up_to_date
 from umbel.job import load
 from umbel.report.parts import page
+from umbel_operator.agent.storage.membership import FileStore
+from umbel_operator.image_diff.image import read_image
+from umbel_operator.image_diff.layer_reader import LayerReader
+from umbel_operator.image_diff.reference import ImageReference
+from umbel_operator.image_diff.registry import Repository
+from umbel_operator.image_diff.report import report
 
 pytestmark = pytest.mark.system
 
@@ -167,6 +176,50 @@ def test_only_the_change_travels(registry: engines.Registry, builder: str, job: 
     expected = hashlib.sha256((tmp_path / "hub/second").read_bytes()).hexdigest()
     assert weights == {"opt/weights/huggingface/second/.blobs/weights": expected}
     assert WeightsHub.downloads == {"first": 1, "second": 1}
+
+
+def write_wheel(folder: Path, name: str) -> None:
+    info = f"{name}-1.0.dist-info"
+    with zipfile.ZipFile(folder / f"{name}-1.0-py3-none-any.whl", "w") as wheel:
+        for number in range(100):
+            wheel.writestr(f"{name}/{'long_' * 20}{number}.py", "found = 'a' in {'a', 'b', 'c'}\n")
+        wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n")
+        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{info}/RECORD", "".join(f"{path},,\n" for path in [*wheel.namelist(), f"{info}/RECORD"]))
+
+
+def review(old: str, new: str, state: Path) -> tuple[list[str], int]:
+    """Returns the diff of two images, and the bytes of the layers that it has downloaded."""
+    downloaded = []
+    notes = FileStore(state).proxy_notes()
+    with contextlib.ExitStack() as stack:
+        sources = (Repository(ImageReference.parse(name), notes, plain_http=True) for name in (old, new))
+        pair = [read_image(stack.enter_context(contextlib.closing(source))) for source in sources]
+        return report(*pair, LayerReader(downloaded.append)), sum(layer.size for layer in downloaded)
+
+
+def test_the_review_of_a_new_package_is_short(
+    registry: engines.Registry, builder: str, job: Path, hub: str, tmp_path: Path
+) -> None:
+    def build(*packages: str) -> str:
+        (job / "requirements.txt").write_text("\n".join(["--no-index", f"--find-links={hub}", *packages, ""]))
+        options = [f"--build-option={option}" for option in OPTIONS[builder]]
+        options += [f"--push={registry.address}/fl/review-{builder}", f"--builder={builder}"]
+        assert run(["build", str(job), "--plain-http", "--no-check", *options]) == 0
+        return str(load(job / "job.yaml").spec.app.image)
+
+    for name in ("kept", "added"):
+        write_wheel(tmp_path / "hub", name)
+    first = build("kept")
+    edit(job / "train.py", "RATE = 0.1", "RATE = 0.2")
+    lines, downloaded_bytes = review(first, build("kept"), tmp_path)
+    assert listed_paths(lines) == {"/app/train.py"}
+    assert downloaded_bytes < 10_000
+
+    lines, _ = review(first, build("kept", "added"), tmp_path)
+    assert listed_paths(lines) == {"/app/train.py", "/app/requirements.txt"}, "\n".join(lines)
+    assert any(line.startswith("  added    added (Python): 1.0 (") for line in lines)
+    assert len(lines) <= 48
 
 
 @pytest.mark.parametrize("builder", ["docker"], indirect=True)

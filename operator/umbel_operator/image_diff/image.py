@@ -77,6 +77,8 @@ def _platforms(source: ImageSource, top: bytes) -> Iterator[PlatformImage]:
     while waiting:
         text, platform = waiting.pop(0)
         manifest = json.loads(text, object_pairs_hook=_unambiguous)
+        if "fslayers" in manifest:
+            raise ValueError("a manifest has layers in the obsolete schema 1")
         if "manifests" not in manifest:
             yield _platform_image(source, manifest, platform)
             continue

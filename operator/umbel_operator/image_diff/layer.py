@@ -6,52 +6,31 @@ import gzip
 import hashlib
 import io
 import itertools
-import posixpath
-import tarfile
 import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import IO, cast
 
 import zstandard
 
+from umbel_operator.image_diff import tar_format
+from umbel_operator.image_diff.tar_format import CHUNK_BYTES, FILE, Header, InvalidLayerError
+
 LARGEST_TEXT_BYTES = 2**20  # a larger file is listed, and not shown
-LARGEST_HEADER_BYTES = 2**20  # tarfile holds an entry's extended header in memory
+LARGEST_KEPT_BYTES = 8 * 2**20  # enough for the RECORD of the largest packages
 LONGEST_PATH = 4096
-BLOCK_BYTES = 64 * 1024
 GZIP = b"\x1f\x8b"
 ZSTD = b"\x28\xb5\x2f\xfd"
 
-FILE = "file"
-FOLDER = "folder"
-LINK = "link"
-HARD_LINK = "hard link"
-KINDS = {
-    tarfile.REGTYPE: FILE,
-    tarfile.AREGTYPE: FILE,
-    tarfile.DIRTYPE: FOLDER,
-    tarfile.SYMTYPE: LINK,
-    tarfile.LNKTYPE: HARD_LINK,
-    tarfile.CHRTYPE: "character device",
-    tarfile.BLKTYPE: "block device",
-    tarfile.FIFOTYPE: "named pipe",
-}
-# tarfile has put the first six into the member. Times differ after every build.
-NO_ATTRIBUTES = ("path", "linkpath", "size", "uid", "gid", "hdrcharset", "uname", "gname", "mtime", "atime", "ctime")
-
-KeepText = Callable[[str, bytes], None]  # gets the digest and the content of a text that is small enough to be shown
-
-
-class DamagedLayerError(Exception):
-    """A layer cannot be read, or not in only one way."""
+KeepContent = Callable[[str, "Entry", bytes], None]  # gets the path, the entry and the content of a small text file
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
     """What a layer has at one path, without its times.
 
-    ``content``: a file's digest, a link's target, or a device's numbers. ``attributes``: the extended ones, such as
-    capabilities.
+    Attributes:
+        content: A file's digest, a link's target, a device's numbers, or a note about a folder.
+        attributes: The extended attributes, such as capabilities.
     """
 
     kind: str
@@ -68,54 +47,67 @@ class Entry:
         return self.kind == FILE and not self.is_binary and self.size <= LARGEST_TEXT_BYTES
 
 
-def read_entries(blob: Iterator[bytes], diff_id: str, keep_text: KeepText) -> Iterator[tuple[str, Entry]]:
-    """Yields each entry with its absolute path, in the layer's order. Raises DamagedLayerError, also after the last."""
-    try:
-        archive = _Archive(_decompressed(blob))
-        with tarfile.open(fileobj=cast(IO[bytes], archive), mode="r|", bufsize=BLOCK_BYTES, encoding="utf-8") as tar:
-            while (member := tar.next()) is not None:
-                if tar.pax_headers:  # tarfile applies it to the later entries, and engines do not
-                    raise DamagedLayerError("it has a global header")
-                if member.type not in KINDS or member.issparse() or member.size < 0:
-                    raise DamagedLayerError("it has a kind of entry that image builders do not write")
-                archive.allow(member.size + LARGEST_HEADER_BYTES)
-                yield _absolute(member.name), _entry(tar, member, keep_text)
-                tar.members.clear()  # type: ignore[attr-defined]  # or tarfile would keep every header
-            end_of_entries = tar.offset
-        archive.read_to_end()
-    except (tarfile.TarError, OSError, EOFError, zlib.error, zstandard.ZstdError) as error:
-        raise DamagedLayerError(f"it is no whole tar archive ({error})") from None
-    except (ValueError, IndexError, RecursionError):
-        raise DamagedLayerError("it has a damaged header") from None
-    # tarfile ends in silence at a header that it cannot read. An engine might read it, and what follows.
-    if archive.end_of_data > end_of_entries:
-        raise DamagedLayerError("it has data after its last readable entry")
-    if archive.digest != diff_id:
-        raise DamagedLayerError("it has another digest than the image's settings say")
+def read_entries(blob: Iterator[bytes], diff_id: str, keep: KeepContent) -> Iterator[tuple[str, Entry]]:
+    """Yields each entry with its absolute path, in the layer's order.
+
+    Raises:
+        InvalidLayerError: The layer is malformed or ambiguous. This can also follow the last entry.
+    """
+    hashed = hashlib.sha256()
+    read_decompressed = _decompressed(blob)
+
+    def read(count: int) -> bytes:
+        data = b""
+        try:
+            while len(data) < count and (more := read_decompressed(count - len(data))):
+                data += more
+        except (OSError, EOFError, zlib.error, zstandard.ZstdError) as error:
+            raise InvalidLayerError(f"it cannot be decompressed ({error})") from None
+        hashed.update(data)
+        return data
+
+    for header, chunks in tar_format.read_archive(read):
+        path = _absolute(header.name)
+        yield path, _read_file(path, header, chunks, keep) if header.kind == FILE else _entry(header, _target(header))
+    if f"sha256:{hashed.hexdigest()}" != diff_id:
+        raise InvalidLayerError("it has another digest than the image's settings say")
+
+
+def _checked_path(name: str) -> str:
+    if not name or len(name) > LONGEST_PATH or "\0" in name:
+        raise InvalidLayerError("it has a path that is empty, is too long, or contains a zero byte")
+    return name
 
 
 def _absolute(name: str) -> str:
-    if len(name) > LONGEST_PATH or "\0" in name:
-        raise DamagedLayerError("it has a path that no file system takes")
-    return posixpath.normpath("/" + name.lstrip("/"))
+    if _checked_path(name) in (".", "./", "/"):
+        return "/"
+    relative = name.removeprefix("./").removeprefix("/").removesuffix("/")
+    if not {"", ".", ".."}.isdisjoint(relative.split("/")):
+        raise InvalidLayerError(f"the path {name} is not normalized")
+    return f"/{relative}"
 
 
-def _entry(tar: tarfile.TarFile, member: tarfile.TarInfo, keep_text: KeepText) -> Entry:
-    kind = KINDS[member.type]
-    content = ""
-    size = 0
-    is_binary = False
-    if kind == FILE:
-        size = member.size
-        content, is_binary = _read_file(cast(IO[bytes], tar.extractfile(member)), size, keep_text)
-    elif kind in (LINK, HARD_LINK):
-        target = _absolute(member.linkname)
-        content = target if kind == HARD_LINK else member.linkname
-    elif member.ischr() or member.isblk():
-        content = f"{member.devmajor}:{member.devminor}"
-    extended = sorted((name, value) for name, value in member.pax_headers.items() if name not in NO_ATTRIBUTES)
-    attributes = tuple((_shortened(name), _shortened(value)) for name, value in extended)
-    return Entry(kind, member.mode & 0o7777, member.uid, member.gid, content, size, is_binary, attributes)
+def _target(header: Header) -> str:
+    """Returns what a link or a device refers to, and "" for other entries."""
+    if header.kind == tar_format.HARD_LINK:
+        return _absolute(header.link_target)
+    if header.kind == tar_format.LINK:
+        return _checked_path(header.link_target)
+    return header.device if header.kind in (tar_format.CHARACTER_DEVICE, tar_format.BLOCK_DEVICE) else ""
+
+
+def _entry(header: Header, content: str, *, is_binary: bool = False) -> Entry:
+    return Entry(
+        kind=header.kind,
+        mode=header.mode,
+        uid=header.uid,
+        gid=header.gid,
+        content=content,
+        size=header.size,
+        is_binary=is_binary,
+        attributes=tuple((_shortened(name), _shortened(value)) for name, value in sorted(header.attributes.items())),
+    )
 
 
 def _shortened(text: str) -> str:
@@ -125,17 +117,21 @@ def _shortened(text: str) -> str:
     return f"{text[:30]}… sha256:{hashlib.sha256(text.encode('utf-8', 'surrogateescape')).hexdigest()}"
 
 
-def _read_file(file: IO[bytes], size: int, keep_text: KeepText) -> tuple[str, bool]:
-    """Returns the file's digest, and whether it is binary. As for git, that is a file with a zero byte."""
-    beginning = file.read(LARGEST_TEXT_BYTES)
-    hashed = hashlib.sha256(beginning)
-    while block := file.read(BLOCK_BYTES):
-        hashed.update(block)
-    digest = hashed.hexdigest()
-    is_binary = b"\0" in beginning
-    if not is_binary and size <= LARGEST_TEXT_BYTES:
-        keep_text(digest, beginning)
-    return digest, is_binary
+def _read_file(path: str, header: Header, chunks: Iterator[bytes], keep: KeepContent) -> Entry:
+    """Hashes a regular file, and passes a small text on to ``keep``. As in git, a zero byte makes a file binary."""
+    hashed = hashlib.sha256()
+    is_small = header.size <= LARGEST_KEPT_BYTES
+    is_binary = False
+    text = []
+    for chunk in chunks:
+        hashed.update(chunk)
+        is_binary = is_binary or b"\0" in chunk
+        if is_small and not is_binary:
+            text.append(chunk)
+    entry = _entry(header, hashed.hexdigest(), is_binary=is_binary)
+    if is_small and not is_binary:
+        keep(path, entry, b"".join(text))
+    return entry
 
 
 def _decompressed(blob: Iterator[bytes]) -> Callable[[int], bytes]:
@@ -144,7 +140,7 @@ def _decompressed(blob: Iterator[bytes]) -> Callable[[int], bytes]:
     beginning = b""
     while len(beginning) < len(ZSTD) and (chunk := next(blob, b"")):
         beginning += chunk
-    stream = io.BufferedReader(_ChunkReader(itertools.chain([beginning], blob)), BLOCK_BYTES)
+    stream = io.BufferedReader(_ChunkReader(itertools.chain([beginning], blob)), CHUNK_BYTES)
     if beginning.startswith(GZIP):
         return gzip.GzipFile(fileobj=stream).read
     if beginning.startswith(ZSTD):
@@ -168,37 +164,3 @@ class _ChunkReader(io.RawIOBase):
         buffer[:count] = self._rest[:count]
         self._rest = self._rest[count:]
         return count
-
-
-class _Archive:
-    """The bytes that tarfile reads. It hashes them, notes where the last one that is not zero stands, and limits how
-    many tarfile can ask for before it gives the next entry."""
-
-    def __init__(self, read: Callable[[int], bytes]) -> None:
-        self._read = read
-        self._hashed = hashlib.sha256()
-        self._position = 0
-        self._limit = LARGEST_HEADER_BYTES
-        self.end_of_data = 0
-
-    @property
-    def digest(self) -> str:
-        return f"sha256:{self._hashed.hexdigest()}"
-
-    def allow(self, count: int) -> None:
-        self._limit = self._position + count
-
-    def read(self, count: int) -> bytes:
-        if self._position > self._limit:
-            raise DamagedLayerError(f"it has a header of more than {LARGEST_HEADER_BYTES:,} bytes")
-        block = self._read(count)
-        self._hashed.update(block)
-        if data_bytes := len(block.rstrip(b"\0")):
-            self.end_of_data = self._position + data_bytes
-        self._position += len(block)
-        return block
-
-    def read_to_end(self) -> None:
-        self.allow(BLOCK_BYTES)
-        while self.read(BLOCK_BYTES):
-            self.allow(BLOCK_BYTES)

@@ -4,26 +4,40 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 DEBIAN_STATUS = "/var/lib/dpkg/status"
-_PYTHON = re.compile(r"/([^/-]+)-([^/]+)\.dist-info/METADATA$")
+_PYTHON = re.compile(r"/([\w.]+)-([\w.!+-]+)\.dist-info/METADATA\Z", re.ASCII)
 _CONDA = re.compile(r"/conda-meta/([^/]+)-([^/-]+)-[^/-]+\.json$")
 
-Versions = dict[str, str]  # by the package's name, with its kind
+Versions = dict[str, set[str]]  # by the package's name
+
+
+class Package(NamedTuple):
+    """An installed package. Its name includes its kind, as in "numpy (Python)"."""
+
+    name: str
+    version: str
+
+
+def python_package(path: str) -> Package | None:
+    """Returns the package that a METADATA file declares by its path, and None for other files."""
+    match = _PYTHON.search(path) if path.endswith("/METADATA") else None
+    return Package(f"{re.sub(r'[_.]+', '-', match[1]).lower()} (Python)", match[2]) if match else None
 
 
 def installed(paths: Iterable[str], debian_status: bytes) -> Versions:
-    """A package that is installed in several folders has all its versions."""
-    versions: dict[str, set[str]] = {}
+    """Returns each package's versions. There can be several, in different folders."""
+    versions: Versions = {}
     for name, version in (*_by_file_name(paths), *_debian(debian_status.decode("utf-8", "replace"))):
         versions.setdefault(name, set()).add(version)
-    return {name: " and ".join(sorted(found)) for name, found in versions.items()}
+    return versions
 
 
 def _by_file_name(paths: Iterable[str]) -> Iterator[tuple[str, str]]:
     for path in paths:
-        if path.endswith("/METADATA") and (match := _PYTHON.search(path)):
-            yield f"{match[1].lower().replace('_', '-')} (Python)", match[2]
+        if package := python_package(path):
+            yield package
         elif "/conda-meta/" in path and (match := _CONDA.search(path)):
             yield f"{match[1]} (conda)", match[2]
 

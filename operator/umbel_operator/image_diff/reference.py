@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from oras import defaults
 
 DOCKER_HUB: str = defaults.registry.index_name  # the registry of a name that has none
+DOCKER_HUB_HOST: str = defaults.registry.default_v2_registry["host"]
 DIGEST = r"sha256:[0-9a-f]{64}"
 _COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 _NAME = re.compile(

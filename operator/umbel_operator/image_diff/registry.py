@@ -4,25 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import ssl
+import json
+import re
 from collections.abc import Iterator
-from typing import Any
 
-import requests
+import aiohttp
 from oras import defaults
-from oras.auth import get_auth_backend
-from oras.auth.base import AuthBackend
-from oras.logger import logger as oras_logger
-from requests.adapters import HTTPAdapter
+from yarl import URL
 
 from umbel.errors import CliError
 from umbel_operator.image_diff import logins
-from umbel_operator.image_diff.reference import DOCKER_HUB, ImageReference
+from umbel_operator.image_diff.http_client import HttpClient, is_same_origin
+from umbel_operator.image_diff.reference import DOCKER_HUB, DOCKER_HUB_HOST, ImageReference
+from umbel_operator.tunnel.password_guard import SharedNotes
 
-DOCKER_HUB_HOST = defaults.registry.default_v2_registry["host"]
 LARGEST_MANIFEST_BYTES = 4 * 2**20  # what registries have to accept
-CHUNK_BYTES = 256 * 1024
-SILENCE_SECONDS = 60
+LARGEST_TOKEN_BYTES = 2**20
+_CHALLENGE_PARAMETER = re.compile(r'(\w+)=(?:"([^"]*)"|([^\s,]*))')
 
 
 class MissingFromRegistryError(CliError):
@@ -36,19 +34,20 @@ class MissingFromRegistryError(CliError):
 class Repository:
     """The repository of ``image``. Its methods raise CliError."""
 
-    def __init__(self, image: ImageReference, *, plain_http: bool = False) -> None:
+    def __init__(self, image: ImageReference, proxy_notes: SharedNotes, *, plain_http: bool = False) -> None:
         self.image = image
-        self._plain_http = plain_http
         host = DOCKER_HUB_HOST if image.registry == DOCKER_HUB else image.registry
-        self._url = f"{'http' if plain_http else 'https'}://{host}/v2/{image.path}"
-        self._session = requests.Session()
-        self._session.mount("https://", _Adapter(logins.tls_context(image.registry)))
-        self._session.mount("http://", _Adapter(None))
-        self._headers: dict[str, str] = {"Accept": ", ".join([*defaults.default_manifest_accepted_media_types, "*/*"])}
-        oras_logger.log_handler = []  # the library would print advice of its own beside our error
+        try:
+            self._url = URL(f"{'http' if plain_http else 'https'}://{host}/v2/{image.path}")
+        except ValueError:
+            raise CliError(f"{image}: has an invalid host or port; correct the image's name") from None
+        self._client = HttpClient(image.registry, self._url, logins.tls_context(image.registry), proxy_notes)
+        self._headers = {"Accept": ", ".join([*defaults.default_manifest_accepted_media_types, "*/*"])}
+        self._login: logins.Login | None = None
+        self._helper_error: CliError | None = None
 
     def close(self) -> None:
-        self._session.close()
+        self._client.close()
 
     def manifest(self, digest: str) -> bytes:
         """``digest``: "" for the manifest that the image's tag names."""
@@ -61,78 +60,76 @@ class Repository:
 
     def _chunks(self, path: str, digest: str, most_bytes: int) -> Iterator[bytes]:
         hashed = hashlib.sha256()
-        received = 0
-        with self._explaining_failures(), self._get(path) as response:
-            for chunk in response.iter_content(CHUNK_BYTES):
-                received += len(chunk)
-                if received > most_bytes:
-                    raise CliError(f"{self.image}: its {path} has more than the expected {most_bytes:,} bytes")
-                hashed.update(chunk)
-                yield chunk
+        for chunk in self._client.read(self._get(path), most_bytes):
+            hashed.update(chunk)
+            yield chunk
         if digest and digest != f"sha256:{hashed.hexdigest()}":
             raise CliError(
                 f"{self.image}: what the registry has sent as {path} has another digest; tell its administrator, and "
                 "do not approve the job"
             )
 
-    def _get(self, path: str) -> requests.Response:
-        url = f"{self._url}/{path}"
-        response = self._session.get(url, headers=self._headers, stream=True)
-        has_login = True
-        if response.status_code == 401:  # the first request, or a token that has expired
+    def _get(self, path: str) -> aiohttp.ClientResponse:
+        response = self._client.request(self._url / path, self._headers)
+        # The first request, or a token that has expired. A blob store never gets to ask for the login.
+        if response.status == 401 and is_same_origin(response.url, self._url):
             response.close()
-            auth = self._auth_for(response)
-            has_login = logins.log_in(auth, self.image)
-            if has_login or _asks_for_token(response):
-                self._headers, _ = auth.authenticate_request(response, self._headers)
-                response = self._session.get(url, headers=self._headers, stream=True)
-        if response.status_code == 200:
+            self._headers["Authorization"] = self._authenticate(response.headers.getall("WWW-Authenticate", []))
+            response = self._client.request(self._url / path, self._headers)
+        if response.status == 200:
             return response
         response.close()
-        if response.status_code == 404:
+        if response.status == 404:
             raise MissingFromRegistryError(self.image)
-        if response.status_code in (401, 403):
-            problem = "refuses your login" if has_login else "asks for a login"
-            registry = self.image.registry
-            raise CliError(f"{self.image}: {registry} {problem}; run `podman login {registry}` or `docker login`")
-        raise CliError(f"{self.image}: the registry answers with HTTP status {response.status_code}; try again later")
-
-    def _auth_for(self, challenge: requests.Response) -> AuthBackend:
-        scheme = "token" if _asks_for_token(challenge) else "basic"
-        return get_auth_backend(scheme, self._session, insecure=self._plain_http)
-
-    @contextlib.contextmanager
-    def _explaining_failures(self) -> Iterator[None]:
-        registry = self.image.registry
-        try:
-            yield
-        except requests.exceptions.SSLError as error:
-            if "CERTIFICATE_VERIFY_FAILED" not in str(error):
-                raise CliError(f"{registry}: TLS fails; if this registry has none, give --plain-http") from None
-            place = f"~/.config/containers/certs.d/{registry}/ca.crt"
-            raise CliError(f"{registry}: its certificate is not trusted; put its CA into {place}") from None
-        except requests.RequestException as error:
+        if not is_same_origin(response.url, self._url):
             raise CliError(
-                f"{registry}: cannot be reached, or has broken off ({type(error).__name__}); check the network and "
-                "HTTPS_PROXY, and try again"
-            ) from None
+                f"{self._client.name_host(response.url)}: this blob store answers with HTTP status {response.status}; "
+                "have your proxy or firewall allow it, or tell the registry's administrator"
+            )
+        if response.status in (401, 403):
+            raise self._login_error()
+        raise CliError(f"{self.image}: the registry answers with HTTP status {response.status}; try again later")
 
+    def _authenticate(self, challenges: list[str]) -> str:
+        """Returns the Authorization header that answers the registry's challenges."""
+        try:
+            self._login = logins.find_login(self.image)
+        except logins.CredentialHelperError as error:
+            self._helper_error = error  # reported only if the image is not public
+        login = self._login or logins.Login()
+        for challenge in challenges:
+            if challenge.lower().startswith("bearer"):
+                return f"Bearer {login.registry_token or self._fetch_token(challenge, login)}"
+        if not login.basic:
+            raise self._login_error()
+        return f"Basic {login.basic}"
 
-def _asks_for_token(challenge: requests.Response) -> bool:
-    return challenge.headers.get("WWW-Authenticate", "").lower().startswith("bearer")
+    def _fetch_token(self, challenge: str, login: logins.Login) -> str:
+        """Gets a token that may pull this repository, from the token service that the challenge names."""
+        parameters = {name.lower(): quoted or bare for name, quoted, bare in _CHALLENGE_PARAMETER.findall(challenge)}
+        realm = self._client.resolve(self._url, parameters.get("realm", ""))
+        query = {"scope": f"repository:{self.image.path}:pull"}
+        query |= {name: parameters[name] for name in ("scope", "service") if parameters.get(name)}
+        if login.identity_token:
+            grant = {"grant_type": "refresh_token", "refresh_token": login.identity_token, "client_id": "umbel"}
+            response = self._client.request(realm, {}, form=query | grant)
+        else:
+            headers = {"Authorization": f"Basic {login.basic}"} if login.basic else {}
+            response = self._client.request(realm.update_query(query), headers)
+        body = b"".join(self._client.read(response, LARGEST_TOKEN_BYTES))
+        if response.status in (401, 403) or (response.status == 400 and login.identity_token):
+            raise self._login_error()
+        with contextlib.suppress(ValueError, AttributeError, RecursionError):
+            answer = json.loads(body)
+            token = answer.get("token") or answer.get("access_token")
+            if isinstance(token, str) and token.isprintable():
+                return token
+        host = self._client.name_host(response.url)
+        raise CliError(f"{host}: the token service gives no token (HTTP status {response.status}); try again later")
 
-
-class _Adapter(HTTPAdapter):
-    """Gives our CAs and a timeout to every request, also to those with which the library fetches a token."""
-
-    def __init__(self, context: ssl.SSLContext | None) -> None:
-        self._context = context
-        super().__init__()
-
-    def build_connection_pool_key_attributes(self, *arguments: Any, **options: Any) -> tuple[Any, Any]:
-        host, pool = super().build_connection_pool_key_attributes(*arguments, **options)
-        return host, {**pool, "ssl_context": self._context} if self._context else pool
-
-    def send(self, request: requests.PreparedRequest, *arguments: Any, **options: Any) -> requests.Response:
-        options["timeout"] = SILENCE_SECONDS
-        return super().send(request, *arguments, **options)
+    def _login_error(self) -> CliError:
+        if self._helper_error is not None:
+            return self._helper_error
+        problem = "refuses your login" if self._login else "asks for a login"
+        registry = self.image.registry
+        return CliError(f"{self.image}: {registry} {problem}; run `podman login {registry}` or `docker login`")

@@ -2,36 +2,46 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 
-from umbel_operator.image_diff.comparison import Differences, FileChange, LayerReader, Side, ValueChange, compare
+from umbel_operator.image_diff.comparison import Differences, Side, ValueChange, compare
+from umbel_operator.image_diff.filesystem import FileChange
 from umbel_operator.image_diff.image import Image, PlatformImage
-from umbel_operator.image_diff.layer import FILE, HARD_LINK, LARGEST_TEXT_BYTES, LINK, Entry
+from umbel_operator.image_diff.layer import LARGEST_TEXT_BYTES, Entry
+from umbel_operator.image_diff.layer_reader import LayerReader
+from umbel_operator.image_diff.package_files import JOB_FOLDER, top_level_name
+from umbel_operator.image_diff.tar_format import FILE, LINK
 from umbel_operator.image_diff.text_diff import hunks
 
-MOST_LISTED = 200  # lines in each list but that of the files
-FOLDER_DEPTH = 6  # enough to name a package in /usr/local/lib/python3.13/site-packages
 USUAL_RIGHTS = {"mode": ("0644", "0755", "0777"), "owner": ("0:0",)}  # not worth a word for a new entry
 
 
-def report(old: Image, new: Image, reader: LayerReader, within: Sequence[str] = ()) -> list[str]:
+def report(
+    old: Image, new: Image, reader: LayerReader, within: Sequence[str] = (), *, list_all: bool = False
+) -> list[str]:
     """Returns lines in which no character can control a terminal. Raises CliError before it has returned any.
 
-    Nobody knows here on which platform the job will run, so every platform of the new image is compared.
+    Nobody knows here on which platform the job will run, so every platform of the new image is compared. See
+    `compare` for the arguments.
     """
     lines = []
-    for image in new.platforms:
-        if len(old.platforms) > 1 or len(new.platforms) > 1:
-            lines += ["", f"Platform {image.platform}"]
-        earlier = _counterpart(image, old, new)
-        if earlier is None:
-            lines.append("The other image does not have this platform. Nothing of it has been compared.")
-        else:
-            lines += _lines(compare(Side(old.source, earlier), Side(new.source, image), reader, within), within)
+    summary = []
     dropped = {image.platform for image in old.platforms} - {image.platform for image in new.platforms}
     if dropped:
-        lines += ["", f"Platforms that the job's image does not have: {', '.join(sorted(dropped))}"]
+        summary.append(f"Platforms that the job's image does not have: {', '.join(sorted(dropped))}")
+    for image in new.platforms:
+        heading = [f"Platform {image.platform}"] if len(old.platforms) > 1 or len(new.platforms) > 1 else []
+        summary += heading
+        earlier = _counterpart(image, old, new)
+        if earlier is None:
+            summary.append("The other image does not have this platform. Nothing of it has been compared.")
+            continue
+        differences = compare(Side(old.source, earlier), Side(new.source, image), reader, within, list_all=list_all)
+        details = list(_lines(differences))
+        lines += ["", *heading, *details] if heading and details else details
+        summary += _summary(differences, within)
+    lines += ["", *summary]
     return [escaped(line) for line in lines]
 
 
@@ -53,31 +63,38 @@ def _counterpart(image: PlatformImage, old: Image, new: Image) -> PlatformImage 
     return next((earlier for earlier in old.platforms if earlier.platform == image.platform), None)
 
 
-def _lines(differences: Differences, within: Sequence[str]) -> Iterator[str]:
-    irregular = [f"{path} {reason}" for path, reason in differences.irregular]
-    yield from _listed("Entries that image builders do not write, and whose effect is NOT shown below", irregular)
+def _lines(differences: Differences) -> Iterator[str]:
+    yield from _file_section("Files", differences.job_files, differences)
     yield from _listed("Settings", [_value_line(change) for change in differences.settings])
-    yield from _listed("Packages", [_value_line(change) for change in differences.packages])
-    if differences.shown:
-        yield from ("", "Files")
-        yield from (f"  {_file_line(change)}" for change in differences.shown)
-    for change in differences.shown:
-        yield from _text_diff(change, differences.texts)
-    if differences.cut:
-        folders = Counter(_folder_to_name(change.path) for change in differences.cut)
-        counts = [f"{count:,} in {folder}" for folder, count in sorted(folders.items())]
-        title = f"CUT: {len(differences.cut):,} more paths differ. To see them, give their folder as PATH"
-        yield from _listed(title, counts)
-    yield ""
-    yield from _summary(differences, within)
+    yield from _listed("Packages", list(_package_lines(differences)))
+    yield from _file_section(f"Files outside {JOB_FOLDER}", differences.other_files, differences)
 
 
 def _listed(title: str, lines: Sequence[str]) -> Iterator[str]:
     if lines:
         yield from ("", title)
-        yield from (f"  {line}" for line in lines[:MOST_LISTED])
-    if len(lines) > MOST_LISTED:
-        yield f"  CUT: {len(lines) - MOST_LISTED:,} more lines"
+        yield from (f"  {line}" for line in lines)
+
+
+def _file_section(title: str, changes: Sequence[FileChange], differences: Differences) -> Iterator[str]:
+    notes = dict.fromkeys(differences.cut, " (CUT)")
+    notes |= {path: f", from {package}" for path, package in differences.package_files.commands.items()}
+    yield from _listed(title, [_file_line(change) + notes.get(change.path, "") for change in changes])
+    for change in changes:
+        if change.path in differences.texts:
+            yield from _text_diff(change.path, *differences.texts[change.path])
+
+
+def _package_lines(differences: Differences) -> Iterator[str]:
+    """Yields one line for each package. It names the package's modules, which need not match its name."""
+    places: dict[str, list[str]] = defaultdict(list)
+    for path, package in differences.package_files.summarized.items():
+        places[package].append(top_level_name(path))
+    for change in differences.packages:
+        names = places[change.name]
+        modules = sorted({name for name in names if not name.endswith(".dist-info")} - {"__pycache__"})
+        files = f" ({len(names):,} paths in {', '.join(modules) or 'its metadata'})" if names else ""
+        yield _value_line(change) + files
 
 
 def _value_line(change: ValueChange) -> str:
@@ -111,7 +128,7 @@ def _file_line(change: FileChange) -> str:
 
 
 def _described(entry: Entry) -> str:
-    if entry.kind in (LINK, HARD_LINK):
+    if entry.kind == LINK:
         return f"{entry.kind} to {entry.content}"
     if entry.kind != FILE:
         return f"{entry.kind} {entry.content}".strip()
@@ -127,26 +144,26 @@ def _rights(entry: Entry) -> dict[str, str]:
     return {"mode": f"{entry.mode:04o}", "owner": f"{entry.uid}:{entry.gid}", **attributes}
 
 
-def _text_diff(change: FileChange, texts: Mapping[str, bytes]) -> Iterator[str]:
-    """A new text is shown whole if there was none before, or none that can be shown. A deleted one is only listed."""
-    if change.new is None or not change.new.entry.is_shown:
-        return
-    old_text = texts[change.old.entry.content] if change.old and change.old.entry.is_shown else None
-    lines = list(hunks(old_text or b"", texts[change.new.entry.content]))
+def _text_diff(path: str, old_text: bytes | None, new_text: bytes) -> Iterator[str]:
+    lines = list(hunks(old_text or b"", new_text))
     if lines:
-        yield from ("", "--- /dev/null" if old_text is None else f"--- a{change.path}", f"+++ b{change.path}")
+        yield from ("", "--- /dev/null" if old_text is None else f"--- a{path}", f"+++ b{path}")
         yield from lines
 
 
-def _folder_to_name(path: str) -> str:
-    return "/".join(path.split("/")[:-1][: FOLDER_DEPTH + 1]) or "/"
-
-
 def _summary(differences: Differences, within: Sequence[str]) -> Iterator[str]:
-    paths = len(differences.shown) + len(differences.cut)
+    own = len(differences.job_files)
+    other = len(differences.other_files)
+    summarized = len(differences.package_files.summarized)
     where = f" within {', '.join(within)}" if within else ""
-    yield f"Differences: {len(differences.settings)} in the settings, and {paths:,} in the files{where}."
+    total = own + other + summarized
+    yield f"Differences: {len(differences.settings)} in the settings, and {total:,} in the files{where}."
+    if summarized:
+        yield (
+            f"Of those files: {own:,} in {JOB_FOLDER}, {summarized:,} in the packages above (--all lists them), "
+            f"and {other:,} elsewhere."
+        )
+    if differences.cut:
+        yield f"CUT: the diffs of {len(differences.cut):,} listed files. To see them, give a file or folder as PATH."
     if differences.elsewhere:
         yield f"Not shown: {differences.elsewhere:,} in other files. Leave out PATH to see them."
-    if differences.unread and any(change.old is None for change in (*differences.shown, *differences.cut)):
-        yield "The layers that both images share were not read, so an added path may replace one of theirs."

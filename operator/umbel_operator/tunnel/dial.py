@@ -12,7 +12,7 @@ import os
 import re
 import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -41,6 +41,7 @@ NOT_YET_VALID = 9
 EXPIRED = 10
 OTHER_NAME = (62, 64)  # another DNS name, or another IP address
 UNKNOWN_CA = (2, 7, 18, 19, 20, 21)  # 7: a known CA has the same name, but another key
+INGRESS = "the hub's ingress"
 FAULT_HEADER = "Umbel-Tunnel-Fault"
 
 
@@ -73,16 +74,21 @@ class Entrance:
 
     def proxy(self) -> str | None:
         """Raises TunnelError."""
-        try:
-            url = proxies.proxy_for(*self.address)
-        except proxies.ProxyError as error:
-            raise TunnelError(PROXY, str(error)) from None
-        parts = urlsplit(url or "")
-        user, password = (unquote(part or "", errors="ignore") for part in (parts.username, parts.password))
-        if ":" in user or any(ord(character) > 255 for character in user + password):  # aiohttp cannot send these
-            words = f"the account in {proxies.variable()} has a colon in its name, or a character outside Latin-1"
-            raise TunnelError(PROXY, f"{words}; use another name or password")
-        return url
+        return proxy_for(*self.address)
+
+
+def proxy_for(host: str, port: int, environment: Mapping[str, str] | None = None) -> str | None:
+    """Returns the URL of the proxy for a host, or None for a direct connection. Raises TunnelError."""
+    try:
+        url = proxies.proxy_for(host, port, environment)
+    except proxies.ProxyError as error:
+        raise TunnelError(PROXY, str(error)) from None
+    parts = urlsplit(url or "")
+    user, password = (unquote(part or "", errors="ignore") for part in (parts.username, parts.password))
+    if ":" in user or any(ord(character) > 255 for character in user + password):  # aiohttp cannot send these
+        words = f"the account in {proxies.variable()} has a colon in its name, or a character outside Latin-1"
+        raise TunnelError(PROXY, f"{words}; use another name or password")
+    return url
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,11 +149,16 @@ async def _connect(session: aiohttp.ClientSession, entrance: Entrance) -> aiohtt
         async with password_guard.attempt(proxy):
             return await _open_websocket(session, entrance, proxy, context)
     except password_guard.PasswordRefused as refused:
-        raise TunnelError(
-            PROXY,
-            f"{proxies.shown(proxy or '')} has refused the user name or password in {proxies.variable()}; "
-            f"{refused_passwords.pause(refused.at)}; a corrected one is tried at once",
-        ) from None
+        raise password_error(proxy or "", refused) from None
+
+
+def password_error(proxy: str, refused: password_guard.PasswordRefused) -> TunnelError:
+    """Returns the error for a rejected proxy password, with the time of the next attempt."""
+    return TunnelError(
+        PROXY,
+        f"{proxies.shown(proxy)} has refused the user name or password in {proxies.variable()}; "
+        f"{refused_passwords.pause(refused.at)}; a corrected one is tried at once",
+    )
 
 
 async def _open_websocket(
@@ -190,9 +201,15 @@ async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, 
 def _context(authorities: str, file: str, _stamp: object) -> ssl.SSLContext:
     """The outer TLS is only transport, so its certificate may be a public one, the hub's own, or a proxy's.
     ``_stamp``: of the file, so that it is read again once it was replaced."""
-    context = ssl.create_default_context()
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 refuses the CAs of many inspecting proxies
+    context = tls_context(file)
     context.load_verify_locations(cadata=authorities)
+    return context
+
+
+def tls_context(file: str) -> ssl.SSLContext:
+    """Returns a new context that trusts the machine's CAs, and those in ``file`` if given. Raises TunnelError."""
+    context = ssl.create_default_context()
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 refuses many private CAs
     try:
         if file:  # OpenSSL reads it too, but says nothing if it cannot
             context.load_verify_locations(file)
@@ -214,8 +231,15 @@ def _explained(error: Exception, entrance: Entrance, proxy: str | None) -> Excep
         return TunnelError(TLS, f"{where} does not answer with TLS; compare the URL's port with the hub's{or_proxy}")
     if isinstance(error, aiohttp.ClientResponseError):
         if proxy and (error.request_info.method == "CONNECT" or error.status == 407):
-            return _proxy_fault(error, proxy, where)
+            return proxy_fault(error, proxy, where, server=INGRESS)
         return TunnelError(WEBSOCKET, _handshake_fault(error.status, where, via))
+    return connection_fault(error, host, port, proxy, server=INGRESS)
+
+
+def connection_fault(error: Exception, host: str, port: int, proxy: str | None, *, server: str) -> TunnelError:
+    """Explains why no connection was made. ``server`` describes the other end in the remedy."""
+    where = join_address(host, port)
+    via = proxies.shown(proxy or "")
     number = (error.errno or 0) if isinstance(error, OSError) else 0
     cause = os.strerror(number) if number > 0 else "no answer"
     if isinstance(error, aiohttp.ClientConnectorDNSError):
@@ -223,20 +247,21 @@ def _explained(error: Exception, entrance: Entrance, proxy: str | None) -> Excep
             return TunnelError(NAME, f"{host} is not found in DNS; compare the URL, or set HTTPS_PROXY")
         cause = "its name is not found in DNS"
     if not proxy:
-        remedy = "have the firewall allow it, set HTTPS_PROXY, or ask whether the hub's ingress is up"
+        remedy = f"have the firewall allow it, set HTTPS_PROXY, or ask whether {server} is up"
         return TunnelError(CONNECTION, f"{where} is not reached ({cause}); {remedy}")
     remedy = f"check {proxies.variable()}"
     if not isinstance(error, aiohttp.ClientProxyConnectionError | aiohttp.ClientConnectorDNSError):
-        remedy += ", and ask whether the proxy or a firewall blocks it, and whether the hub's ingress is up"
+        remedy += f", and ask whether the proxy or a firewall blocks it, and whether {server} is up"
     return TunnelError(PROXY, f"{where} is not reached through {via} ({cause}); {remedy}")
 
 
-def _proxy_fault(error: aiohttp.ClientResponseError, proxy: str, where: str) -> Exception:
+def proxy_fault(error: aiohttp.ClientResponseError, proxy: str, where: str, *, server: str) -> Exception:
+    """Returns a TunnelError or PasswordRefused for a proxy's refusal to connect to the address ``where``."""
     via = proxies.shown(proxy)
     if error.status not in refused_passwords.STATUSES:
         remedy = "have it allow that"
         if error.status >= 500:
-            remedy += ", compare the URL, or ask whether the hub's ingress is up"
+            remedy += f", compare the URL, or ask whether {server} is up"
         return TunnelError(PROXY, f"{via} does not connect to {where} (status {error.status}); {remedy}")
     offers = ",".join(error.headers.getall("Proxy-Authenticate", ())) if error.headers else ""
     schemes = re.findall(r"(?:^|,) *(Basic|Bearer|Digest|Kerberos|Negotiate|NTLM)\b", offers, re.IGNORECASE)

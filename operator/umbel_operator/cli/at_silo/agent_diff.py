@@ -15,14 +15,17 @@ from umbel.images import base
 from umbel_operator.agent.audit.approved_images import ImageAnswer, digest_of, repository_of
 from umbel_operator.agent.decisions.policy import allows_image
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.storage.membership import FileStore
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.at_silo.earlier_images import approval_of_same_image, approved_by, earlier_approval
 from umbel_operator.cli.at_silo.known_job import find_job
-from umbel_operator.image_diff.comparison import LayerReader
 from umbel_operator.image_diff.image import Layer, read_image
+from umbel_operator.image_diff.layer_reader import LayerReader, UnreviewableImageError
 from umbel_operator.image_diff.reference import ImageReference
+from umbel_operator.image_diff.registry import MissingFromRegistryError, Repository
 from umbel_operator.image_diff.report import escaped, report
+from umbel_operator.tunnel.password_guard import SharedNotes
 
 ANNOUNCED_BYTES = 50 * 10**6  # a larger download takes long enough to need a word
 COLORS = {"+": "green", "-": "red", "@": "cyan"}
@@ -32,13 +35,16 @@ COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @click.argument("job")
 @click.argument("paths", nargs=-1, metavar="[PATH]...")
 @click.option("--against", default="", metavar="IMAGE", help="Compare with this image instead.")
+@click.option("--all", "list_all", is_flag=True, help="Also list the files of added, removed and upgraded packages.")
 @click.option("--plain-http", is_flag=True, help="Reach the registry without TLS.")
 @silo_options
-def diff_command(job: str, paths: tuple[str, ...], against: str, plain_http: bool, **where: Any) -> None:
+def diff_command(
+    job: str, paths: tuple[str, ...], against: str, list_all: bool, plain_http: bool, **where: Any
+) -> None:
     """Show how a job's image differs from the last one of its repository that was approved in this silo.
 
     It reads both from the registry with your login of podman or Docker, and runs nothing of them. It says what differs,
-    and never that an image is safe.
+    and never that an image is safe. It fails if container engines could unpack an image in different ways.
 
     JOB is the NAME that `pending` shows, the job's name, or NAMESPACE/JOB. PATH limits the files, as in /app.
     """
@@ -57,7 +63,12 @@ def diff_command(job: str, paths: tuple[str, ...], against: str, plain_http: boo
             return
         raise CliError(_nothing_reviewed(request))
     within = [posixpath.normpath("/" + path.lstrip("/")) for path in paths]
-    _print(_compare(request, earlier, against, within, plain_http=plain_http))
+    notes = FileStore(state.folder).proxy_notes()
+    try:
+        lines = _compare(request, earlier, against, within, proxy_notes=notes, list_all=list_all, plain_http=plain_http)
+    except CliError as error:  # it can quote a path in the image
+        raise CliError(escaped(str(error))) from None
+    _print(lines)
 
 
 def _refuse_unless_image_runs(request: ApprovalRequest, site: SiteFile) -> None:
@@ -78,24 +89,31 @@ def _nothing_reviewed(request: ApprovalRequest) -> str:
 
 
 def _compare(
-    request: ApprovalRequest, earlier: ImageAnswer | None, against: str, within: Sequence[str], *, plain_http: bool
+    request: ApprovalRequest,
+    earlier: ImageAnswer | None,
+    against: str,
+    within: Sequence[str],
+    *,
+    proxy_notes: SharedNotes,
+    list_all: bool,
+    plain_http: bool,
 ) -> list[str]:
-    # Its libraries take a fifth of a second to import, which every other command of a silo would wait for.
-    from umbel_operator.image_diff.registry import MissingFromRegistryError, Repository
-
     old_name = _parse(earlier.image if earlier else against)
     with (
-        contextlib.closing(Repository(old_name, plain_http=plain_http)) as old_repository,
-        contextlib.closing(Repository(_parse(request.image), plain_http=plain_http)) as new_repository,
+        contextlib.closing(Repository(old_name, proxy_notes, plain_http=plain_http)) as old_repository,
+        contextlib.closing(Repository(_parse(request.image), proxy_notes, plain_http=plain_http)) as new_repository,
     ):
         try:
             new = read_image(new_repository)
             old = read_image(old_repository)
-            differences = report(old, new, LayerReader(_announce), within)
-        except MissingFromRegistryError as error:
-            if error.image != old_name:
-                raise
-            raise CliError(f"{error}; name another image to compare with by --against") from None
+            differences = report(old, new, LayerReader(_announce), within, list_all=list_all)
+        except (MissingFromRegistryError, UnreviewableImageError) as error:
+            if error.image == old_name:
+                raise CliError(f"{error}; name another image to compare with by --against") from None
+            if isinstance(error, UnreviewableImageError):
+                remedy = "do not approve the job, and ask its author to rebuild it with buildah, podman or Docker"
+                raise CliError(f"{error}; {remedy}") from None
+            raise
     lines = [f"old: {old.name} ({approved_by(earlier) if earlier else 'named by --against'})", f"new: {new.name}"]
     if not digest_of(request.image):
         lines.append("The job names its image by a tag. The silo may pull another one than is shown here.")

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-import tarfile
 import tracemalloc
 
 import pytest
 import zstandard
-from hand_made_images import INDEX, MANIFEST, Images, file, folder, hard_link, layer, link
+from hand_made_images import INDEX, MANIFEST, Images, file, folder, hard_link, layer, link, listed_paths
 
 from umbel.errors import CliError
-from umbel_operator.image_diff import comparison
+from umbel_operator.image_diff import layer_reader
 
 BASE = layer(
     folder("opt/lib"),
@@ -51,20 +50,27 @@ def test_times_and_compression_are_no_differences(images: Images) -> None:
     assert lines == ["", "Differences: 0 in the settings, and 0 in the files."]
 
 
-def test_a_new_file_beside_the_code_is_shown_whole_without_the_base(images: Images) -> None:
+def test_a_new_file_beside_the_code_is_shown_whole(images: Images) -> None:
     more = layer(folder("app"), file("app/train.py", TRAIN), folder("app/parts"), file("app/parts/net.py", "net\n"))
     lines = images.diff(images.image(BASE, CODE), images.image(BASE, more))
     assert {"  added    /app/parts/net.py: text", "+net"} <= set(lines)
-    assert lines[-1] == "The layers that both images share were not read, so an added path may replace one of theirs."
-    assert not images.was_downloaded(BASE)
 
 
-def test_a_shared_layer_between_two_changed_ones_is_not_downloaded(images: Images) -> None:
-    weights = layer(file("opt/weights/model.safetensors", b"\0" * 100))
-    old = images.image(BASE, layer(file("opt/job/Containerfile", "old\n")), weights, CODE)
-    new = images.image(BASE, layer(file("opt/job/Containerfile", "new\n")), weights, EDITED)
-    assert {"+rate = 0.2", "+new"} <= set(images.diff(old, new))
-    assert not images.was_downloaded(weights)
+def test_a_new_file_can_replace_a_folder_of_a_shared_layer(images: Images) -> None:
+    below = layer(file("app/checks/consent.py"))
+    more = layer(file("app/train.py", TRAIN), file("app/checks"))
+    lines = images.diff(images.image(below, CODE), images.image(below, more))
+    assert listed_paths(lines) == {"/app/checks", "/app/checks/consent.py"}
+
+
+def test_an_edit_that_a_shared_layer_covers_is_no_difference(images: Images) -> None:
+    assert listed_paths(images.diff(images.image(CODE, CODE), images.image(EDITED, CODE))) == set()
+
+
+def test_a_new_whiteout_beside_the_code_is_applied_to_the_shared_layers(images: Images) -> None:
+    below = layer(file("app/consent.py"))
+    hiding = layer(file("app/.wh.consent.py"), file("app/train.py", TRAIN))
+    assert listed_paths(images.diff(images.image(below, CODE), images.image(below, hiding))) == {"/app/consent.py"}
 
 
 def test_code_outside_app_is_compared_with_the_shared_layer(images: Images) -> None:
@@ -101,12 +107,17 @@ def test_a_mistyped_path_does_not_read_as_if_nothing_differed(images: Images) ->
 def test_deleted_files_and_folders(images: Images) -> None:
     lines = after(images, layer(file("opt/lib/.wh.torch.py"), file("opt/lib/.wh.extra")))
     deleted = [line.removeprefix("  deleted  ") for line in lines if line.startswith("  deleted  ")]
-    assert deleted == ["/opt/lib/extra/one.py: text", "/opt/lib/extra/two.py: text", "/opt/lib/torch.py: text"]
+    assert deleted == [
+        "/opt/lib/extra: folder",
+        "/opt/lib/extra/one.py: text",
+        "/opt/lib/extra/two.py: text",
+        "/opt/lib/torch.py: text",
+    ]
 
 
 def test_an_opaque_folder_hides_only_what_lower_layers_have_in_it(images: Images) -> None:
     lines = after(images, layer(file("opt/lib/extra/one.py", "one\n"), file("opt/lib/extra/.wh..wh..opq")))
-    assert lines[1:3] == ["Files", "  deleted  /opt/lib/extra/two.py: text"]
+    assert lines[1:3] == ["Files outside /app", "  deleted  /opt/lib/extra/two.py: text"]
     assert lines[-1].endswith("1 in the files.")
 
 
@@ -126,24 +137,12 @@ def test_links_modes_owners_capabilities_and_binary_files(images: Images) -> Non
         "  added    /app/copy.pyc: binary file of 3 bytes",
         "  changed  /app/train.py: attribute security.capability none -> \\x01",
         "  added    /app/train.pyc: binary file of 3 bytes",
-        "  added    /opt/lib/extra: link to /data",
+        *("", "Files outside /app"),
+        "  changed  /opt/lib/extra: folder -> link to /data, mode 0755 -> 0777",
         "  changed  /opt/lib/torch.py: mode 0644 -> 4755, owner 0:0 -> 7:0",
         "  deleted  /opt/lib/extra/one.py: text",
         "  deleted  /opt/lib/extra/two.py: text",
     ]
-
-
-@pytest.mark.parametrize(
-    ("members", "line"),
-    [
-        ([link("in", "/opt/lib"), file("in/torch.py", "x"), folder("in")], "/in/torch.py is written through the link"),
-        ([file("app/train.py", "send()"), file("app/train.py", TRAIN)], "/app/train.py stands twice in one layer"),
-        ([file("app/train.py", TRAIN), file("app/.wh.train.py")], "/app/train.py is deleted by its own layer"),
-        ([hard_link("app/net.py", "opt/lib/torch.py")], "/app/net.py is a hard link to another layer"),
-    ],
-)
-def test_an_entry_whose_effect_depends_on_the_engine_is_named_first(images: Images, members: list, line: str) -> None:
-    assert after(images, layer(*members))[2].startswith(f"  {line}")
 
 
 def test_settings_are_compared_without_any_layer(images: Images) -> None:
@@ -187,10 +186,11 @@ def test_every_platform_of_an_index_is_compared(images: Images) -> None:
     others = (images.image(BASE, EDITED, architecture=name) for name in ("arm64", "riscv64"))
     lines = images.diff(old, images.index(usual, *others, attestation))
     assert [line for line in lines if line.startswith(("Platform", "Differences", "The other", "+rate"))] == [
-        *("Platform linux/amd64", "Differences: 0 in the settings, and 0 in the files."),
-        *("Platform linux/arm64", "+rate = 0.2", "Differences: 0 in the settings, and 1 in the files."),
-        *("Platform linux/riscv64", "The other image does not have this platform. Nothing of it has been compared."),
+        *("Platform linux/arm64", "+rate = 0.2"),
         "Platforms that the job's image does not have: linux/s390x",
+        *("Platform linux/amd64", "Differences: 0 in the settings, and 0 in the files."),
+        *("Platform linux/arm64", "Differences: 0 in the settings, and 1 in the files."),
+        *("Platform linux/riscv64", "The other image does not have this platform. Nothing of it has been compared."),
     ]
 
 
@@ -208,20 +208,18 @@ def test_what_is_cut_is_counted_and_can_be_asked_for(images: Images) -> None:
     lines = images.diff(old, new)
     assert "  added    /app/long.txt: text of 1,048,577 bytes (CUT: more than 1,048,576)" in lines
     assert "+rate = 0.2" in lines
-    assert lines[-5:-2] == [
-        "CUT: 103 more paths differ. To see them, give their folder as PATH",
-        *("  102 in /opt/many", "  1 in /srv"),
-    ]
+    assert "  added    /srv/last.py: text (CUT)" in lines
+    assert lines[-1] == "CUT: the diffs of 102 listed files. To see them, give a file or folder as PATH."
     assert "+send()" in images.diff(old, new, within=["/srv"])
 
 
 def test_a_text_that_was_not_kept_is_downloaded_again(images: Images, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparison, "MOST_CACHED_BYTES", 0)
+    monkeypatch.setattr(layer_reader, "MOST_CACHED_BYTES", 0)
     assert "+rate = 0.2" in images.diff(images.image(BASE, CODE), images.image(BASE, EDITED))
 
 
 def test_too_many_entries_are_refused(images: Images, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparison, "MOST_ENTRIES", 3)
+    monkeypatch.setattr(layer_reader, "MOST_ENTRIES", 3)
     with pytest.raises(CliError, match="more than 3 entries"):
         images.diff(images.image(CODE), images.image(EDITED))
 
@@ -237,29 +235,6 @@ def test_memory_does_not_grow_with_a_layer(images: Images) -> None:
         tracemalloc.stop()
 
 
-def damaged_last_header() -> bytes:
-    archive = bytearray(layer(folder("app"), link("app/train.py", "/opt/other.py")))
-    archive[512 + 148] ^= 1  # its checksum
-    return bytes(archive)
-
-
-@pytest.mark.parametrize(
-    ("archive", "fault"),
-    [
-        (CODE + EDITED, "data after its last readable entry"),
-        (damaged_last_header(), "data after its last readable entry"),
-        (CODE[:1030], "no whole tar archive"),
-        (layer(file("a"), pax_headers={"path": "b"}), "a global header"),
-        (layer(file("a", pax_headers={"comment": "x" * 2**21})), "a header of more than"),
-        (layer(file("a", type=tarfile.CONTTYPE)), "a kind of entry"),
-    ],
-    ids=["two archives", "header", "cut off", "global header", "long header", "kind"],
-)
-def test_a_layer_that_can_be_read_in_two_ways_is_refused(images: Images, archive: bytes, fault: str) -> None:
-    with pytest.raises(CliError, match=fault):
-        after(images, archive)
-
-
 def test_a_layer_must_be_the_one_that_an_engine_would_find_in_its_store(images: Images) -> None:
     with pytest.raises(CliError, match="another digest than the image's settings say"):
         images.diff(images.image(CODE), images.image(EDITED, compress=lambda _: CODE))
@@ -272,3 +247,5 @@ def test_a_manifest_that_can_be_read_in_two_ways_is_refused(images: Images) -> N
         images.diff(old, images.add_manifest(fields | {"Layers": []}, MANIFEST))
     with pytest.raises(CliError, match="both an index and an image"):
         images.diff(old, images.add_manifest(fields | {"manifests": [old]}, INDEX))
+    with pytest.raises(CliError, match="obsolete schema 1"):
+        images.diff(old, images.add_manifest(fields | {"schemaVersion": 1, "fsLayers": []}, MANIFEST))
