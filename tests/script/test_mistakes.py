@@ -236,7 +236,7 @@ for epoch in script.rounds(range(2), model, examples=100, closing=True):
     script.report(20, loss=9.0)
 model = {"w": np.ones(1)}
 script.exchange()
-assert script.report(20, loss=0.0) == {"loss": 9.0}
+assert np.isnan(script.report(20, loss=0.0)["loss"])
 """
     assert simulate(tmp_path, body).outcome == "Complete"
     said = " ".join("".join(capsys.readouterr()).split())

@@ -36,7 +36,7 @@ from umbel.core.training_notes import NO_NOTES
 from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
-from umbel.sdk.api import Client, Done, FailedAfterLoop, ReturnError, ScriptFailed, Unsupported
+from umbel.sdk.api import Client, Done, DoneAfterLateReport, FailedAfterLoop, ReturnError, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, Dataset, changed, overwrite
 from umbel.sdk.data_names import file_metadata
@@ -242,7 +242,7 @@ class CheckedClient(Caller):
             return result
         except Done as done:
             log.info("round %d: %s", task.round, done)
-            return DeclinedReply(str(done), done=True), state
+            return DeclinedReply(str(done), done=True, late_report=isinstance(done, DoneAfterLateReport)), state
         except ScriptFailed as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))

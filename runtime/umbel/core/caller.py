@@ -267,7 +267,8 @@ class Caller(ABC):
             raise ReturnError(f"`evaluate` returned {name}; return umbel.Evaluation(num_examples, metrics)")
         examples = reported_metrics.as_count(evaluation.num_examples) or 0
         if examples < 1:
-            raise ReturnError(f"`evaluate` counted {evaluation.num_examples!r} examples; 1 or more make an evaluation")
+            source = reported_metrics.name_source("evaluate", evaluation.metrics)
+            raise ReturnError(f"{source} counted {evaluation.num_examples!r} examples; 1 or more make an evaluation")
         metrics = self.check_metrics(silo, "evaluate", evaluation.metrics)
         if self.job.noise is not None and not batch.central:
             exact_metrics = metrics
@@ -309,7 +310,7 @@ class Caller(ABC):
         if method == "evaluate" and not (metrics or remarks):
             remarks = [reported_metrics.NOTHING]
         for about, text in remarks:
-            self.remark(silo, METRIC, f"`{method}`: {text}", f"{method} {about}")
+            self.remark(silo, METRIC, f"{reported_metrics.name_source(method, returned)}: {text}", f"{method} {about}")
         return metrics
 
     def _views(self, rows: Bytes | None, index: int) -> Mapping[str, Any] | None:

@@ -317,6 +317,8 @@ class Coordinator:
             return await self._roll_back(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
         self.recorder.commit(record, result)
         record.restored_round = engine.get("restored_round", 0)
+        if engine.get("closing_round") == action.round:
+            self.recorder.note_closing(record, result)
         if not result.changed:  # the engine hears of that only after the checkpoint
             engine = engine | {"unchanged": engine.get("unchanged", 0) + 1}
         # The checkpoint needs the new receipts, but no silo may hear of them unless it has been written.

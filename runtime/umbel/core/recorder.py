@@ -14,6 +14,7 @@ from umbel.core.evaluation_sums import EvaluationSums
 from umbel.core.gain_keeper import GainKeeper
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
+from umbel.core.script_metrics import CHANGED, UNCHANGED, PublishedMetrics
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
 from umbel.rounds import actions as do
@@ -45,7 +46,7 @@ class Recorder:
         if self.unreleased is not None:
             self.unreleased.mark = now
         self.best: Mapping[str, Any] = board.get("best", {})
-        self.published: Mapping[str, float] = saved.get("published", {})  # for scripts: each metric's last value
+        self._published = PublishedMetrics(saved)
         self.idle_since = now
         self.gains = GainKeeper(job, saved, simulated=simulated)
         self._job = job
@@ -66,6 +67,11 @@ class Recorder:
         # Updates of the latest attempt.
         self._rescale_capped = 0
         self._site_weighted = 0
+
+    @property
+    def published(self) -> Mapping[str, float]:
+        """The pooled metrics that scripts get with their tasks."""
+        return self._published.values
 
     @property
     def best_round(self) -> int | None:
@@ -141,6 +147,10 @@ class Recorder:
             record.departures = {kind: count for kind, count in counts.items() if count}
         self.unreleased = record
 
+    def note_closing(self, record: RoundRecord, result: RoundResult) -> None:
+        """Marks a closing round. The server cannot tell whether the silos have changed their private parameters."""
+        record.closing = CHANGED if result.changed or self._job.spec.model.local_parameters else UNCHANGED
+
     def undo_commit(self, record: RoundRecord) -> None:
         """Undoes `commit` for a round that could not be stored."""
         self._releaser.take_back("train", record.round, record.train)
@@ -195,7 +205,7 @@ class Recorder:
         record.set_metrics("evaluate", released)
         self.gains.close_evaluation(record, self._evaluation.training)
         if self._job.spec.app.script:
-            self.published = {**self.published, **released.values}
+            released = self._published.add(record, released)
         record.evaluation = {"silos": action.silos, "missing": action.missing}
         if released.examples is not None:
             record.evaluation["examples"] = released.examples

@@ -58,6 +58,8 @@ class RoundRecord:
     by_silo: dict[str, dict[str, Any]] = field(default_factory=dict)
     external: dict[str, Any] = field(default_factory=dict)
     restored_round: int = 0
+    closing: str = ""  # empty unless it is a closing round; see `umbel.core.script_metrics`
+    kept_metrics: list[str] = field(default_factory=list)  # the names in ``evaluate`` that are from the round before
     is_initial: bool = False  # the record of spec.evaluation.initial, which is no round of the history; not saved
     mark: float = 0.0  # when the current phase began
     training_seconds: float = 0.0  # the sum for ``client_seconds`` while the round is open; not saved
@@ -87,6 +89,8 @@ class RoundRecord:
         self.by_silo = {}
         self.external = {}
         self.restored_round = 0
+        self.closing = ""
+        self.kept_metrics = []
         self.evaluation.pop("examples", None)
 
     def withhold(self, reasons: Mapping[str, int]) -> None:
@@ -136,6 +140,8 @@ class RoundRecord:
             **({"epsilon": self.epsilon} if self.epsilon is not None else {}),
             **({"departures": dict(self.departures)} if self.departures else {}),
             **({"restoredRound": self.restored_round} if self.restored_round else {}),
+            **({"closing": self.closing} if self.closing else {}),
+            **({"keptMetrics": list(self.kept_metrics)} if self.kept_metrics else {}),
             "examples": self.examples,
             "updateNorm": self.update_norm,
             "bytesUp": self.bytes_up,
@@ -178,4 +184,5 @@ class RoundRecord:
             evaluation=dict(data.get("evaluation", {})),
             departures=dict(data.get("departures", {})),
             restored_round=data.get("restoredRound", 0),
+            closing=data.get("closing", ""),
         )

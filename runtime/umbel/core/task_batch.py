@@ -54,6 +54,7 @@ class JoinedJob:
     weights: Mapping[str, int] = field(default_factory=dict)
     single_updates: bool = False
     model_differences: bool = False
+    starts_from_file: bool = False  # spec.model.initial names a checkpoint
 
     @cached_property
     def query(self) -> Query:
@@ -133,6 +134,7 @@ class FailedCall:
     message: str
     failure: Failure | None = None
     after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
+    late_report: bool = field(default=False, compare=False)  # see `umbel.sdk.api.DoneAfterLateReport`
 
     def __str__(self) -> str:
         return self.message

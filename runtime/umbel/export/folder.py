@@ -13,6 +13,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from umbel.common.failure import describe_end
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.popen import running_module
 from umbel.export import card
 from umbel.export.messages import ExportError, ExportRequest, SavedModel
@@ -99,7 +100,7 @@ def _running(request: ExportRequest, log: Path) -> Iterator[subprocess.Popen[byt
     """Yields the child. Its temporary files go beside ``log``, so that they are removed even if it is killed."""
     request_file = log.with_name("request.json")
     request_file.write_text(json.dumps(asdict(request)), "utf-8")
-    environment = {**os.environ, "TMPDIR": str(log.parent)}
+    environment = {**with_hash_seed(os.environ), "TMPDIR": str(log.parent)}
     with (
         log.open("wb") as errors,
         running_module(

@@ -92,7 +92,7 @@ def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
     run = RunDirectory.open(manifest.parent) if is_run else None
     if model and best:
         raise ExportError("--best: --model already names the file; leave one of them out")
-    model = (model or _choose_model(path, run, best=best)).absolute()
+    model = (model or _choose_model(path, run, job, best=best)).absolute()
     file = ModelFile(model, mapped=True)
     _check_private(file, job)
     record = read_record(locate_record(model)) if locate_record(model).exists() else None
@@ -107,7 +107,7 @@ def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
     return Source(prepared_job, model, record, code, seed, silo, names, frozen, settings)
 
 
-def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
+def _choose_model(path: Path, run: RunDirectory | None, job: FederatedJob, *, best: bool) -> Path:
     if run is None:
         raise ExportError(
             f"{path}: is a job, and not the directory of a run; name a run, or give --model the model's file, "
@@ -116,6 +116,11 @@ def _choose_model(path: Path, run: RunDirectory | None, *, best: bool) -> Path:
     if not run.model.exists():
         raise ExportError(f"{path}: has no model; export a run that has ended after at least one round")
     if best and not run.best.exists():
+        if job.spec.model.keep:
+            raise ExportError(
+                f"--best: {path} has no best model, although spec.model.keep is set; check that the silos report "
+                f"{job.spec.model.keep.metric}, or leave the option out"
+            )
         raise ExportError(f"--best: {path} has no best model, which needs spec.model.keep; leave the option out")
     return run.best if best else run.model
 

@@ -48,7 +48,11 @@ def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
             key = (int(stored["round"]), int(stored["attempt"]))
         except (ValueError, KeyError, TypeError):
             continue
-        names = (*_COUNTS, *_METRICS, "noise", "restoredRound") if key[0] == round else (*_COUNTS, "evaluate")
+        names = (
+            (*_COUNTS, *_METRICS, "noise", "restoredRound", "keptMetrics")
+            if key[0] == round
+            else (*_COUNTS, "evaluate")
+        )
         attempts[key] = {name: stored[name] for name in names if name in stored}
     return [attempts[key] for key in sorted(attempts)]
 
@@ -65,6 +69,8 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         for attempt in attempts:
             if attempt["round"] == measured and attempt.get("evaluate") and not last.get("evaluate"):
                 last = {**last, "evaluate": attempt["evaluate"], "noise": attempt.get("noise")}
+    if restored in committed:  # the closing round may have added only the metrics of a test set
+        last = {**last, "evaluate": {**committed[restored].get("evaluate", {}), **last.get("evaluate", {})}}
     committed.pop(0, None)  # the evaluation of a model that was not trained
     obstacles = list(_find_obstacles(origin, list(committed.values()), round))
     return {
@@ -77,6 +83,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         "outcome": origin.outcome or None,
         "round": round,
         **({"restoredRound": restored} if restored else {}),
+        **({"keptMetrics": last["keptMetrics"]} if "keptMetrics" in last else {}),
         "rounds": {
             "committed": len(committed),
             "abandonedAttempts": sum(attempt.get("outcome") != "Committed" for attempt in attempts),

@@ -27,6 +27,12 @@ def _list_facts(record: Record) -> Iterator[tuple[str, str]]:
     yield "made by", f"{MADE_BY.get(record['madeBy'], record['madeBy'])}, in {in_rounds(record['round'])}"
     if "restoredRound" in record:
         yield "weights", f"those of round {record['restoredRound']}, which the closing round has restored"
+    if "keptMetrics" in record:
+        kept = ", ".join(record["keptMetrics"])
+        yield (
+            "closing round",
+            f"left the weights unchanged, so these keep their values from round {record['round'] - 1}: {kept}",
+        )
     yield "Umbel", ", then ".join(record["releases"])
     image = record["image"]
     if image:

@@ -204,7 +204,9 @@ def _on_declined(state: State, event: ev.Declined) -> None:
         attempt = state.attempt_for(event.silo, event.round, event.attempt)
         if attempt is None:
             return
-        attempt.finish(event.silo, MemberProgress.DECLINED, event.reason)
+        is_late_report = event.reason == reasons.LATE_REPORT
+        state.saved.late_report |= is_late_report
+        attempt.finish(event.silo, MemberProgress.DECLINED, DONE if is_late_report else event.reason)
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
     elif event.reason == BUDGET_SPENT and state.settings.max_participations:

@@ -16,6 +16,7 @@ from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.initial_evaluation import InitialEvaluation
 from umbel.rounds.silo_set import SiloSet
 from umbel.rounds.state import State
+from umbel.rounds.warnings import find_deciding_metrics
 
 CONFIRMATIONS = 3  # evaluations in a row at the target, after which silos that never evaluate are not waited for
 
@@ -54,6 +55,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         silos, comparison = _compare_reporters(state, evaluation, metric)
         if comparison != "Other":
             state.saved.references[metric] = silos
+    _note_unreported(state, evaluation, event)
     silos, comparison = _compare_reporters(state, evaluation, watched)
     stopping.switch_silo_set(silos.digest)
     if LOSS in event.metrics or LOSS in event.infinite:
@@ -71,6 +73,19 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         if len(state.at_target) < state.membership.expected_evaluators() and stopping.confirmed < CONFIRMATIONS:
             return None
     return do.Finish("Complete", reasons.STOP_CONDITION_MET, met) if met else None
+
+
+def _note_unreported(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> None:
+    """Notes which deciding metrics have never had a value, if this evaluation could have given them one."""
+    # A script that declines may still validate in a later epoch. A client's code that cannot evaluate never will.
+    answered = len(evaluation.counted) + (0 if state.settings.has_script else len(evaluation.unable))
+    if event.metrics or answered >= max(1, state.membership.expected_evaluators()):
+        state.saved.unreported = tuple(sorted(find_unpublished(state) - event.infinite))
+
+
+def find_unpublished(state: State) -> set[str]:
+    """Returns the metrics of ``model.keep`` and ``stopWhen`` that no evaluation of a trained model has released."""
+    return set(find_deciding_metrics(state.job).values()) - state.saved.references.keys()
 
 
 def _conclude_initial(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:

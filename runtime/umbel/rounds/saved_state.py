@@ -75,6 +75,8 @@ class SavedState:
     closing_round: int = 0  # the one whose updates are such; it may still await its commit
     restored_round: int = 0  # the earlier one whose model those updates are; 0 if there is none
     closed_unchanged: bool = False  # the closing round has not changed the model
+    late_report: bool = False  # a script has called `report` after its loop, without a closing round
+    unreported: tuple[str, ...] = ()  # the metrics of model.keep and stopWhen that all evaluations so far have lacked
     without_best: int = 0  # silos whose closing updates did not have the best weights
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
@@ -153,6 +155,8 @@ class SavedState:
             **({"closing_round": self.closing_round} if self.closing_asked else {}),
             **({"restored_round": self.restored_round} if self.restored_round else {}),
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
+            **({"late_report": True} if self.late_report else {}),
+            **({"unreported": list(self.unreported)} if self.unreported else {}),
             **({"without_best": self.without_best} if self.without_best else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
@@ -183,6 +187,8 @@ class SavedState:
             closing_round=data.get("closing_round", 0),
             restored_round=data.get("restored_round", 0),
             closed_unchanged=data.get("closed_unchanged", False),
+            late_report=data.get("late_report", False),
+            unreported=tuple(data.get("unreported", ())),
             without_best=data.get("without_best", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),

@@ -82,6 +82,8 @@ def _finish_job(state: State, end: do.Finish) -> None:
         saved.message += f", {UNCHANGED}"
     if end.outcome == "Complete":
         saved.message += scripts.describe_closing(saved)
+        if saved.committed:
+            saved.unreported = tuple(sorted(judging.find_unpublished(state)))
     if end.outcome == "Complete" and saved.closed_unchanged:
         saved.message += f"; {SAME_CLOSING}"
     if end.outcome == "Complete" and saved.resumed:

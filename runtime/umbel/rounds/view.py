@@ -12,10 +12,13 @@ from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
     EPOCHS_LOST,
+    NO_CLOSING_ROUND,
     POOL_TOO_SMALL,
+    REPORT_AFTER_LOOP,
     describe_lost_epochs,
     late_evaluation_warnings,
     missing_silo_warnings,
+    unreported_metric_warnings,
     warnings_of,
 )
 
@@ -111,6 +114,10 @@ def _collect_warnings(state: State) -> dict[str, str]:
             f"{MAX_PARTICIPATIONS}: a round needs {settings.quorum} devices, and too few have participations left; "
             "bring in new devices, or start a job with a higher bound"
         )
+    if saved.unreported:
+        warnings |= unreported_metric_warnings(state.job, saved.unreported)
+    if saved.late_report:
+        warnings[REPORT_AFTER_LOOP] = NO_CLOSING_ROUND
     if saved.lost_rounds:
         warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
     seconds_to_end = _estimate_seconds_to_end(state, state.now)

@@ -5,6 +5,7 @@ The console, the job's status and the report all show these texts. They have cou
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from umbel.job import FederatedJob
@@ -25,6 +26,13 @@ EVALUATIONS_LATE = "EvaluationsLate"
 DEADLINE_TOO_NEAR = "DeadlineTooNear"
 EPOCHS_LOST = "EpochsLost"
 POOL_TOO_SMALL = "PoolTooSmall"
+METRIC_NOT_REPORTED = "MetricNotReported"
+REPORT_AFTER_LOOP = "ReportAfterLoop"
+
+NO_CLOSING_ROUND = (
+    "a script has called `report` after its training without a closing round, so those metrics are not published; "
+    "call `script.exchange()` before that `report`"
+)
 
 IF_EARLY = "If that round is early, try a lower learning rate, in the silos or in spec.strategy.parameters"
 
@@ -146,6 +154,27 @@ def late_evaluation_warnings(counts: MissedRounds, evaluation_timeout: float, *,
         fault = f"round after round, a silo did not evaluate in {evaluation_timeout:.0f} s, so the metrics lack it"
         warnings[EVALUATIONS_LATE] = f"{fault}; {remedy}"
     return warnings
+
+
+def find_deciding_metrics(job: FederatedJob) -> dict[str, str]:
+    """Returns the metrics that choose the best model or stop the job, by the path of their setting."""
+    keep = job.spec.model.keep
+    metrics = {
+        "spec.model.keep": keep.metric if keep else None,
+        "spec.rounds.stopWhen": job.spec.rounds.stop_when.metric,
+    }
+    return {setting: metric for setting, metric in metrics.items() if metric}
+
+
+def unreported_metric_warnings(job: FederatedJob, unreported: Collection[str]) -> dict[str, str]:
+    """Returns the warning about the settings that depend on one of the ``unreported`` metrics."""
+    faults = [
+        f"{setting} has no effect, because no evaluation has had a value for {metric}"
+        for setting, metric in find_deciding_metrics(job).items()
+        if metric in unreported
+    ]
+    remedy = "have the silos report that name, with enough of them to reach spec.privacy.minCohort and minExamples"
+    return {METRIC_NOT_REPORTED: "; ".join([*faults, remedy])} if faults else {}
 
 
 def describe_lost_epochs(rounds: int) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.threads import ONE_THREAD
 
 
@@ -14,4 +15,4 @@ def for_children(*, has_machine: bool = False) -> dict[str, str]:
     ``has_machine``: the process is the only silo here, so the user's own numbers of threads count.
     """
     threads = {} if has_machine and ONE_THREAD.keys() & os.environ.keys() else ONE_THREAD
-    return {**os.environ, **threads, "MALLOC_ARENA_MAX": "2", "PYTHONUNBUFFERED": "1"}
+    return {**with_hash_seed(os.environ), **threads, "MALLOC_ARENA_MAX": "2", "PYTHONUNBUFFERED": "1"}

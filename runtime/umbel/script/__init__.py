@@ -11,9 +11,11 @@ the global weights in place. Its optimizer, schedulers and variables persist acr
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, TypeVar
+
+from umbel.script.epoch_batches import EpochBatches
 
 if TYPE_CHECKING:
     from umbel.script.run import ScriptRun
@@ -159,13 +161,16 @@ def steps(loader: Iterable[_Item]) -> Iterable[_Item]:
 
     Args:
         loader: Exactly the batches that the epoch trains on. Partial work is scaled by its length, if it has one.
-            In a job, the result is an iterator, so take ``len`` of the loader itself.
+            In a job, the result is an iterator with the loader's ``len`` and attributes.
 
     Example:
         >>> list(umbel.script.steps(["batch 1", "batch 2"]))
         ['batch 1', 'batch 2']
     """
-    return loader if _run is None else _run.steps(loader)
+    if _run is None:
+        return loader
+    batches = _run.steps(loader)
+    return EpochBatches(batches, loader) if isinstance(loader, Sized) else batches
 
 
 def exchange(**metrics: Any) -> bool:
@@ -197,6 +202,9 @@ def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
 
     Every silo gets the same values, so all lower their rate, or stop, in the same round. If the job withholds a value,
     the result is the last one that it has published, or NaN before the first. It is never the silo's own.
+
+    After the loop, call it once after a closing round, as for a test set. There, a new value that cannot be published
+    gives NaN and a notice.
 
     Args:
         examples: The number of held-out examples.

@@ -243,7 +243,8 @@ def _make_state_access(kept: Any) -> StateAccess:
         return StateAccess(kept.getstate, kept.setstate)
     if hasattr(kept, "get_state") and hasattr(kept, "set_state"):  # torch.Generator and numpy.random.RandomState
         return StateAccess(kept.get_state, kept.set_state)
-    raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; give it {KINDS}")
+    remedy = ". To keep the attributes of a plain object, write keep=[vars(...)]" if hasattr(kept, "__dict__") else ""
+    raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; give it {KINDS}{remedy}")
 
 
 def _refuse_inner_objects(keep: Sequence[Any]) -> None:

@@ -22,6 +22,8 @@ T = TypeVar("T")
 class EvaluatingRun(LoopRun):
     """The `LoopRun` of a silo with the role Evaluate."""
 
+    is_test_silo = True
+
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise ScriptError(SECOND_LOOP)

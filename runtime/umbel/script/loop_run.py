@@ -33,7 +33,10 @@ from umbel.sdk.loaders import length_of
 
 T = TypeVar("T")
 
-SECOND_LOOP = "`rounds` is called a second time; put all phases of the training into one loop"
+SECOND_LOOP = (
+    "`rounds` is called a second time; put all phases of the training into one loop. For "
+    "cross-validation, make the fold an argument, and run one job for each: umbel compare --sweep app.config.fold=0,1,2"
+)
 LOW_CAP = "the script needs {0} rounds{1} unless it stops early, but spec.rounds.total is {2}; raise that to {0}"
 FEWER_ITEMS = (
     "`rounds` has fewer items than when its checkpoint was made, so epochs would be left out; loop over all epochs, "

@@ -55,6 +55,8 @@ class ScriptTask:
         needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
         wants_top: The client has a use for `TopReached`.
+        local_parameters: spec.model.localParameters.
+        starts_from_file: The initial model is a checkpoint, and not from a run of the script on the sample.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]
@@ -75,6 +77,8 @@ class ScriptTask:
     needs_steps: bool = False
     plain_mean: bool = False
     wants_top: bool = False
+    local_parameters: Sequence[str] = ()
+    starts_from_file: bool = False
 
 
 class RankPlace(NamedTuple):
@@ -151,9 +155,15 @@ class Validated(NamedTuple):
 
 
 class Nothing(NamedTuple):
-    """The script has nothing (more) to send for this task. ``ended``: nor for any later one."""
+    """The script has nothing (more) to send for this task.
+
+    Attributes:
+        ended: Nor for any later task.
+        late_report: It has called `report` after its loop, without a closing round.
+    """
 
     ended: bool = False
+    late_report: bool = False
 
 
 class EndedBadly(NamedTuple):

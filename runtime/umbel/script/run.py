@@ -40,8 +40,8 @@ from umbel.script.checkpoint import KeptObjects
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
+from umbel.script.reported_values import ReportedValues, convert_to_floats
 from umbel.script.weights import Weights
-from umbel.sdk.pooled import Pooled
 from umbel.tensors import frozen
 
 T = TypeVar("T")
@@ -64,8 +64,6 @@ NOTICES = {
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
     "not closed": "the job has ended before its closing round, so its model lacks what the script has done after its "
     "loop; leave room for that round in spec.rounds.total, and do without spec.rounds.stopWhen",
-    "same closing": "the closing round has sent unchanged weights, so the metrics after it are not sent; they may be "
-    "those of another module, as after `model = torch.load(…)`",
 }
 NO_CLOSING = (
     "{} needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK or "
@@ -79,6 +77,18 @@ UNPUBLISHED = (
     "`report` returns NaN for {0}, since the job has published no value yet; check that the held-out examples reach "
     "spec.privacy.minCohort and minExamples, and that the validation ends within spec.evaluation.timeoutSeconds"
 )
+# Why a `report` after the loop cannot publish a value.
+NOT_PUBLISHED = {
+    "late report": "it is called after the training, without a closing round; call `script.exchange()` before it",
+    "second report": "the closing round's model was evaluated already; give all final metrics to one call",
+    "no evaluation": "the job has not asked this silo to evaluate a closing round; leave room for that round in "
+    "spec.rounds.total, and do without spec.rounds.stopWhen",
+    "changed after closing": "the weights have changed since the closing round; load them before `exchange`",
+    "same closing": "the closing round has sent unchanged weights, so published metrics keep their values; give the "
+    "results of a test set new names in spec.metrics, such as test_loss, and restore weights with `load_state_dict`",
+    "withheld": "the job has withheld the result; check that the examples reach spec.privacy.minCohort and "
+    "minExamples, and that the call comes within spec.evaluation.timeoutSeconds",
+}
 
 
 class Stage(Enum):
@@ -129,12 +139,6 @@ class ScriptRound:
     sent: int = 0
 
 
-def convert_to_floats(metrics: Mapping[str, Any]) -> dict[str, float]:
-    """Returns metrics that can be sent, in place of a framework's tensors. Results of `umbel.metrics` stay."""
-    detached = {name: value.detach() if hasattr(value, "detach") else value for name, value in metrics.items()}
-    return {name: value if isinstance(value, Pooled) else float(value) for name, value in detached.items()}
-
-
 class ScriptModel:
     """The script's weights, and which of the job's models was last written into them."""
 
@@ -181,6 +185,7 @@ class ScriptRun(ABC):
             known in advance.
     """
 
+    is_test_silo = False  # the silo has the role Evaluate
     _model: ScriptModel  # once it has started
     _kept: KeptObjects  # the same
 
@@ -196,6 +201,8 @@ class ScriptRun(ABC):
         self._closed_before_restart = False  # an earlier process has done the closing round
         self._closed_unchanged = False  # the closing round has sent the global model back as it came
         self._last_validation: tuple[bytes, Validated] | None = None  # with the digest of its model
+        self._reported = ReportedValues()
+        self._has_late_report = False  # `report` was called after the loop, without a closing round
         self._optimizer_hooks = contextlib.ExitStack()
 
     @abstractmethod
@@ -252,7 +259,7 @@ class ScriptRun(ABC):
             if self._model.has_changed():
                 closed_too_late = self._stage is Stage.CLOSED and self._client.task.kind == "finish"
                 self._notice("not closed" if closed_too_late else "unsent")
-        self._client.send(Nothing(ended=True))
+        self._client.send(Nothing(ended=True, late_report=self._has_late_report))
 
     # ---- the top of a round
 
@@ -412,8 +419,9 @@ class ScriptRun(ABC):
     # ---- its validation
 
     def report(self, examples: int, metrics: Mapping[str, Any]) -> dict[str, float]:
-        if self._stage is not Stage.CLOSED:
-            self._require_loop("report")
+        if self._stage in (Stage.AFTER_LOOP, Stage.CLOSED):
+            return self._report_after_loop(Validated(examples, convert_to_floats(metrics)))
+        self._require_loop("report")
         if self._epoch is Epoch.TRAINING:
             raise ScriptError("`report` comes before `exchange`, so it is about the silo's own model; exchange first")
         if self._round:
@@ -425,32 +433,79 @@ class ScriptRun(ABC):
         only_evaluates = self._client.task.kind == "evaluate" and self._client.task.round == 0
         if self._model.has_changed():
             self._withhold("other weights")
-        elif self._closed_unchanged:
-            self._repeat_validation()
         else:
             self.send_validation(validated)
         # The script now holds the task after the evaluation, which has brought the pooled values.
+        pooled = self._get_published(metrics)
         if not only_evaluates:
-            for name in metrics.keys() - self._client.task.published.keys():
+            for name in metrics.keys() - self._reported.published.keys():
                 self._client.remark(f"unpublished {name}", UNPUBLISHED.format(name))
-        return self._get_published(metrics)
+        return pooled
 
     def send_validation(self, validated: Validated) -> None:
-        """Answers the evaluation of the loaded model, and remembers the answer for `_repeat_validation`."""
+        """Answers the evaluation of the loaded model, and remembers the answer."""
         self._last_validation = (self._client.task.digest, validated)
+        self._reported.note_sent(validated)
+        self._reported.published |= self._client.task.published
         self._epoch = Epoch.REPORTED
         self._answer_evaluations(validated)
 
-    def _repeat_validation(self) -> None:
-        """Sends the earlier metrics of this model, after a closing round that has changed nothing.
+    def _report_after_loop(self, validated: Validated) -> dict[str, float]:
+        """Publishes the final metrics if possible. An older pooled value is returned only for the same measurement."""
+        self._reported.published |= self._client.task.published
+        pooled = self._reported.find_repeated(validated)
+        current_names, reason = self._send_final_metrics(validated)
+        # Once a closing round is evaluated, a task has only the values of that evaluation.
+        pooled |= {name: value for name, value in self._client.task.published.items() if name in current_names}
+        for name in sorted(validated.metrics.keys() - pooled.keys()):
+            about = "withheld" if name in current_names else reason
+            self._client.remark(f"{about} {name}", f"`report` returns NaN for {name}, since {NOT_PUBLISHED[about]}")
+        return {name: pooled.get(name, math.nan) for name in validated.metrics}
 
-        The new metrics may be those of another module than the script has sent, as after ``model = torch.load(…)``.
+    def _send_final_metrics(self, validated: Validated) -> tuple[set[str], str]:
+        """Answers the closing round's evaluation, if the job waits for it.
+
+        Returns:
+            The names whose published values now belong to this call, and a key of `NOT_PUBLISHED` for the others.
         """
-        if self._last_validation and self._last_validation[0] == self._client.task.digest:
-            self._epoch = Epoch.REPORTED
-            self._answer_evaluations(self._last_validation[1])
+        names = set(validated.metrics)
+        is_awaited = self._client.task.kind == "evaluate"
+        if self.is_test_silo and not is_awaited:  # its loop has validated every model, including the closing round's
+            return {name for name in names if not self._reported.was_sent(name)}, "second report"
+        if self._stage is not Stage.CLOSED:
+            self._has_late_report = True
+            return set(), "late report"
+        if self._epoch is Epoch.REPORTED:
+            return set(), "second report"
+        self._epoch = Epoch.REPORTED
+        self._check_metrics("report", validated.metrics)
+        if not is_awaited:
+            return (names if self._closed_before_restart else set()), "no evaluation"
+        if self._model.has_changed():
+            self._answer_evaluations(Nothing())
+            return set(), "changed after closing"
+        if self._closed_unchanged:
+            return self._send_new_names(validated), "same closing"
+        metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        self.send_validation(Validated(validated.examples, metrics))
+        return names, "withheld"
+
+    def _send_new_names(self, validated: Validated) -> set[str]:
+        """Answers the evaluation of a closing round that has changed nothing, and returns the newly sent names.
+
+        Published metrics are not replaced: the script may have measured another module than it has sent, as after
+        ``model = torch.load(…)``.
+        """
+        metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        for name in self._reported.published:
+            metrics.pop(name, None)
+        if metrics:
+            self.send_validation(Validated(validated.examples, metrics))
+        elif self._last_validation and self._last_validation[0] == self._client.task.digest:
+            self.send_validation(self._last_validation[1])
         else:
-            self._withhold("same closing")
+            self._answer_evaluations(Nothing())
+        return set(metrics)
 
     def _withhold(self, notice: str) -> None:
         """Declines the evaluation. ``notice``: the reason, as a key of `NOTICES`."""
@@ -464,7 +519,8 @@ class ScriptRun(ABC):
             self._client.answer(answer if self._model.has_loaded_task_model() else Nothing())
 
     def _get_published(self, names: Iterable[str]) -> dict[str, float]:
-        return {name: self._client.task.published.get(name, math.nan) for name in names}
+        self._reported.published |= self._client.task.published
+        return {name: self._reported.published.get(name, math.nan) for name in names}
 
     # ---- checks
 

@@ -63,6 +63,10 @@ class Done(UmbelError):
     """The answer of a script that has ended, or that does not validate the task's model. It is no failure."""
 
 
+class DoneAfterLateReport(Done):
+    """The answer of a script that has ended, and has called `report` after its loop without a closing round."""
+
+
 @dataclass(frozen=True, slots=True)
 class Buffer:
     """An array of the model that is not trained, such as BatchNorm statistics or a counter. `umbel.buffer` makes one.

@@ -39,6 +39,9 @@ class ScriptJob(Protocol):
     @property
     def keeps_residuals(self) -> bool: ...
 
+    @property
+    def starts_from_file(self) -> bool: ...
+
 
 @dataclass(eq=False, slots=True)
 class Call:

@@ -49,6 +49,23 @@ class WithRemarks(dict[str, Any]):
     remarks: tuple[Remark, ...] = ()
 
 
+class ScriptMetrics(dict[str, float]):
+    """A script's metrics by name.
+
+    Attributes:
+        has_final_names: Prefixes such as ``test_`` are resolved already, so no name stands for another one.
+    """
+
+    has_final_names = False
+
+
+def name_source(method: str, returned: object) -> str:
+    """Returns what a message calls the origin of these metrics. A script has no `fit` or `evaluate`."""
+    if isinstance(returned, ScriptMetrics):
+        return "the script's training" if method == "fit" else "the script's validation"
+    return f"`{method}`"
+
+
 class NotANumber(UmbelError, ValueError):
     """The error for a metric that is not a number. Its text continues a sentence that begins with the metric's name."""
 
@@ -97,6 +114,8 @@ def with_declared_names(returned: Any, declared: Collection[str], method: str) -
     prefixes = PREFIXES.get(method, ())
     if not isinstance(returned, Mapping) or not any(str(name).startswith(prefixes) for name in returned):
         return returned
+    if isinstance(returned, ScriptMetrics) and returned.has_final_names:
+        return returned
     named = dict(returned)
     for name in declared:
         found = [prefix + name for prefix in prefixes if prefix + name in named]
@@ -107,7 +126,10 @@ def with_declared_names(returned: Any, declared: Collection[str], method: str) -
 
 @lru_cache(maxsize=64)
 def _no_means(names: tuple[str, ...]) -> tuple[Remark, ...]:
-    text = "is released as a mean over the silos, which can be far from its value on the pooled data; see umbel.metrics"
+    text = (
+        "is released as a mean over the silos, which can be far from its value on the pooled data, and whose digits "
+        "can reveal each silo's value, even under secure aggregation; see umbel.metrics, which avoids both"
+    )
     return tuple(Remark(f"{name} mean", f"metric {name} {text}") for name in names if NO_MEANS.search(name))
 
 

@@ -11,6 +11,7 @@ import sys
 
 from umbel.common.failure import describe_end
 from umbel.common.processes import forks
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.spawn import Command, Spawned, spawn
 from umbel.errors import UmbelError
 from umbel.sizing.machine import own_memory
@@ -32,7 +33,9 @@ async def run(arguments: list[str], seconds: float, memory: float) -> tuple[int,
     reading, writing = os.pipe()
     with io.FileIO(reading) as pipe:
         try:
-            command = Command("umbel.client.initial", arguments, os.environ, (None, None, writing), fork_server=server)
+            command = Command(
+                "umbel.client.initial", arguments, with_hash_seed(os.environ), (None, None, writing), fork_server=server
+            )
             child = await spawn(command, server)
         finally:
             os.close(writing)

@@ -16,7 +16,7 @@ from umbel.core.training_notes import NO_NOTES
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import SESSION
-from umbel.rounds.reasons import FAILED_AFTER_LOOP
+from umbel.rounds.reasons import FAILED_AFTER_LOOP, LATE_REPORT
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING, SiloTable
 from umbel.simulation.clients import SCRIPT_ENDED, Clients
 from umbel.simulation.pending_tasks import SimulatedTask
@@ -145,7 +145,7 @@ class AnswerHandler:
 
     def _why_declined(self, silo: str, kind: str, fault: FailedCall) -> str:
         if fault == SCRIPT_ENDED:
-            return DONE
+            return LATE_REPORT if fault.late_report else DONE
         self._complain(f"{silo}: {fault}")
         if fault.failure is not None:
             self._silos.failed(silo, kind, fault.failure)

@@ -72,6 +72,7 @@ def create_simulator(
 
     ranges = {metric.name: metric.range for metric in spec.metrics}
     job = JoinedJob("", spec.seed, {}, layout, tuple(local), ranges, parameters=dict(spec.strategy.parameters))
+    job = replace(job, starts_from_file=spec.model.initial.uri is not None)
 
     def clients(job: JoinedJob) -> Clients:
         return _after_dry_run(machines.clients(app, plan, job, folder), model, own_private.get(plan.name(0), private))

@@ -15,7 +15,7 @@ from pathlib import Path
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
-from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsupported
+from umbel.sdk.api import DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.step_counter import StepCounter
@@ -55,7 +55,11 @@ class ScriptedSilos(OneByOne):
         return answers
 
     def handle_error(self, method: str, error: BaseException) -> FailedCall:
-        return replace(super().handle_error(method, error), after_loop=isinstance(error, FailedAfterLoop))
+        return replace(
+            super().handle_error(method, error),
+            after_loop=isinstance(error, FailedAfterLoop),
+            late_report=isinstance(error, DoneAfterLateReport),
+        )
 
     def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         if self._test_folder:

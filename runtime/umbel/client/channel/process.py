@@ -26,6 +26,7 @@ from umbel.client.reporting import notices
 from umbel.common.failure import CODE, KILLED, MEMORY, Failure
 from umbel.common.processes import forks
 from umbel.common.processes.child import FIXED_HASHES, Child, StartedProcess, start_process
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.spawn import Command
 from umbel.common.shielding import shielded
 from umbel.errors import UmbelError
@@ -71,7 +72,7 @@ async def start(setup: ClientSetup, connection: socket.socket, shared: Shared) -
     command = Command(
         "umbel.client.usercode",
         (setup.silo, ",".join(map(str, descriptors))),
-        {**os.environ, **FIXED_HASHES} if setup.answers_questions else os.environ,
+        {**os.environ, **FIXED_HASHES} if setup.answers_questions else with_hash_seed(os.environ),
         descriptors=descriptors,
         own_group=any(name in os.environ for name in SCHEDULERS) and not os.isatty(0),
     )

@@ -143,6 +143,7 @@ class DeclinedReply:
     failure: Message | None = None
     done: bool = False  # see `umbel.sdk.api.Done`
     after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
+    late_report: bool = False  # see `umbel.sdk.api.DoneAfterLateReport`
 
 
 Result = TrainingReply | EvaluationReply | DeclinedReply

@@ -10,6 +10,7 @@ from typing import Any
 
 from umbel.client.channel.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
 from umbel.client.protocol.running_task import Reply, RunningTask
+from umbel.common.baselines import name_initial_model
 from umbel.common.protocol_features import (
     ALGORITHMS,
     COUNTS_PARTICIPATIONS,
@@ -97,6 +98,7 @@ def job(welcome: pb.Welcome) -> JoinedJob:
         weight=welcome.weight,
         single_updates=welcome.single_updates,
         model_differences=MODEL_DIFFERENCES in welcome.features,
+        starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )
 
 
@@ -131,7 +133,9 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
     """Converts the result of a task into a message. ``length`` is the size of an update in bytes, as it is sent."""
     task = running.task
     if isinstance(result, DeclinedReply) and result.done:
-        return running.declined(pb.DECLINE_DONE)
+        decline = running.declined(pb.DECLINE_DONE)
+        decline.late_report = result.late_report
+        return decline
     if isinstance(result, DeclinedReply):
         decline = running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
         decline.after_loop = result.after_loop

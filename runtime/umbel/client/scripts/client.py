@@ -36,13 +36,25 @@ from umbel.script.messages import (
     Answer,
     Checkpoint,
     LoopReached,
+    Nothing,
     RankPlace,
     ScriptTask,
     Trained,
     Validated,
 )
 from umbel.script.weights import digest_of
-from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Unsuitable, Unsupported, Update
+from umbel.sdk.api import (
+    Buffer,
+    Client,
+    Done,
+    DoneAfterLateReport,
+    Evaluation,
+    Frozen,
+    Tensors,
+    Unsuitable,
+    Unsupported,
+    Update,
+)
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
@@ -191,6 +203,8 @@ class ScriptClient(Client):
             task = ScriptTask("finish")
             ctx = changed(ctx, round=ctx.round - 1)
         trained = self._ask(replace(task, plain_rate=additions.plain_rate), parameters, ctx)
+        if isinstance(trained, Nothing) and trained.late_report:
+            raise DoneAfterLateReport("the script has ended")
         if not isinstance(trained, Trained):
             raise Done("the script has ended")
         additions.used = True
@@ -293,6 +307,9 @@ class ScriptClient(Client):
         task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
         task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
         task = replace(task, metrics=list(_get_job(ctx).ranges), published=dict(call_of(ctx).published))
+        task = replace(
+            task, local_parameters=_get_job(ctx).local_parameters, starts_from_file=_get_job(ctx).starts_from_file
+        )
         if task.kind == "train":
             self._last_training = (task.round, task.digest)
         # A real silo's script reads the model from shared memory. Only the other tensors go through the pipe.

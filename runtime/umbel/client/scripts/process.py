@@ -20,6 +20,7 @@ from umbel.client.environment import workdir
 from umbel.client.environment.user_process import StartedBy, variables
 from umbel.client.scripts.start import ScriptStart
 from umbel.common.failure import CODE, KILLED, MEMORY, describe_end
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.popen import start_module
 from umbel.script.messages import (
     SAVED,
@@ -55,6 +56,7 @@ class ScriptProcess:
     def __init__(self, start: ScriptStart, folder: Path | None) -> None:
         simulated = start.process.started_by is StartedBy.SIMULATION
         self.ended = False
+        self._last_answer = Nothing(ended=True)
         self._is_saving = False
         self._name = os.path.basename(start.command[0])
         self._failed = threading.Event()
@@ -68,7 +70,7 @@ class ScriptProcess:
         directory = resources.enter_context(workdir.for_child(parent, shared=folder is not None, alone=not start.place))
         self._connection, child_end = Pipe()
         resources.enter_context(self._connection)
-        environment = variables(start.process.started_by, start.process.first_gpu)
+        environment = with_hash_seed(variables(start.process.started_by, start.process.first_gpu))
         with child_end:
             self._process = start_module(
                 "umbel.client.scripts",
@@ -101,7 +103,7 @@ class ScriptProcess:
         """Returns the script's answer. It may fetch ``tensors``, and those that it sends are passed to ``take``.
         ``at_top`` gets the folder of `TopReached`."""
         if self.ended:
-            return Nothing(ended=True)
+            return self._last_answer
         self.wait_until_saved()
         answer = self._serve(task, tensors, take, counter, at_top)
         if not _is_valid_answer(answer, task):
@@ -111,6 +113,7 @@ class ScriptProcess:
         self._is_saving = isinstance(answer, Trained)
         if isinstance(answer, Nothing) and answer.ended:
             self.ended = True
+            self._last_answer = answer
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._process.wait(END_SECONDS)
             self.close()

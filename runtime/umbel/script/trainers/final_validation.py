@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Validated
-from umbel.script.run import convert_to_floats
+from umbel.script.reported_values import convert_to_floats
 from umbel.script.trainers.logged_metrics import NO_METRICS, LoggedMetrics
 
 

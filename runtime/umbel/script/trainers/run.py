@@ -85,7 +85,6 @@ class TrainerRun(ScriptRun):
     """The `ScriptRun` of `umbel.script.attach`, whose arguments it holds.
 
     Attributes:
-        is_test_silo: The silo has the role Evaluate.
         resumed: The checkpoint that the trainer has to resume from after a restart. None once its round has begun.
         has_exchanged: A round has ended since the script was started.
         is_capped: The run has been CAPPED, so the trainer has to stop. It stays True in the states that follow.
@@ -346,7 +345,10 @@ class TrainerRun(ScriptRun):
 
         A trainer has other validations too, such as a sanity check.
         """
-        if self.state is RunState.EXCHANGED and self._stage in (Stage.IN_LOOP, Stage.CLOSED):
+        if self._closed_before_restart and self._stage is Stage.IN_LOOP:
+            # The trainer only repeats its last round. The open evaluation is for the code after the training.
+            return self._get_published(metrics)
+        if self.state is RunState.EXCHANGED or self._stage in (Stage.AFTER_LOOP, Stage.CLOSED):
             return super().report(examples, metrics)
         return self._get_published(metrics)
 
@@ -386,6 +388,8 @@ class TrainerRun(ScriptRun):
         self.best.check_files()
         if self.is_test_silo or self._closed_before_restart:
             self._model.load()
+            if self._closed_before_restart and self.closes_by:
+                self._stage = Stage.CLOSED
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
             if self._client.task.plain_mean:
                 self._closes_by_itself = bool(self.closes_by)

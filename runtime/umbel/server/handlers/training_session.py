@@ -29,7 +29,7 @@ from umbel.manifest.checks.privacy_conflicts import BOUND
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
-from umbel.rounds.reasons import FAILED_AFTER_LOOP
+from umbel.rounds.reasons import FAILED_AFTER_LOOP, LATE_REPORT
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.code_check import served_digests
@@ -208,4 +208,6 @@ class TrainingSession(MemberSession):
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
         if decline.after_loop and not evaluation:
             reason = FAILED_AFTER_LOOP
+        if decline.late_report and decline.reason == pb.DECLINE_DONE and not evaluation:
+            reason = LATE_REPORT
         self._driver.feed(ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason))

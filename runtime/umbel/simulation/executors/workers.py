@@ -17,6 +17,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, NoReturn
 
+from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.popen import start_module
 from umbel.core.task_batch import TaskBatch
 from umbel.sdk.device import WORKER
@@ -43,7 +44,7 @@ class WorkerProcess:
     def __init__(self, setup: WorkerSetup, number: int = 0, home: Path | None = None) -> None:
         ours, theirs = socket.socketpair()
         arguments = [str(theirs.fileno())]
-        environment = {**os.environ, WORKER: str(number)}
+        environment = {**with_hash_seed(os.environ), WORKER: str(number)}
         if home is not None:
             arguments.append(str(home.absolute()))
         with theirs:

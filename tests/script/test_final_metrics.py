@@ -1,0 +1,114 @@
+"""What `report` publishes and returns after a script's loop."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+import umbel
+
+from .study import Study, result
+
+pytestmark = pytest.mark.process
+
+# The weight counts the epochs. Silo n has 10 n validation rows, 40 - 10 n test rows, and losses that grow by n.
+LOOP = """
+import os, sys
+import numpy as np
+from umbel import script
+
+n = int(sys.argv[1][-1]) if sys.argv[1][-1].isdigit() else 1
+model = {"w": np.zeros(1)}
+models = {}
+
+def die_once():
+    if os.path.exists(sys.argv[1] + "/dies"):
+        os.remove(sys.argv[1] + "/dies")
+        os._exit(9)
+
+for epoch in script.rounds(range(2), model, examples=50):
+    assert len(script.steps([1, 2, 3])) == 3
+    model["w"] += 1
+    script.exchange()
+    models[epoch + 1] = model["w"].copy()
+    script.report(10 * n, loss=n / model["w"][0])
+"""
+MEAN_N = (10 * 1 + 20 * 2 + 30 * 3) / 60
+TEST_LOSS = (30 * 49 + 20 * 98 + 10 * 147) / 60
+METRICS = [{"name": "test_loss"}]
+
+
+def make_study(folder: Path, ending: str) -> Study:
+    study = Study(folder, [1, 2, 3])
+    (study.folder / "train.py").write_text(f"{LOOP}{ending}\nnp.savez('result.npz', **returned)")
+    return study
+
+
+def read_returned(run: umbel.Run) -> dict[str, float]:
+    return {name: float(value) for name, value in result(run.path / "silos/silo-1").items()}
+
+
+def read_recorded(run: umbel.Run) -> dict[str, float]:
+    return json.loads((run.path / "model.record.json").read_text())["metrics"]["evaluate"]
+
+
+def read_output(capfd: pytest.CaptureFixture[str]) -> str:
+    return " ".join("".join(capfd.readouterr()).split())
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("best", [1, 2])
+def test_a_test_loss_is_published_beside_the_validation_loss(tmp_path: Path, best: int) -> None:
+    ending = (
+        f"model['w'][:] = models[{best}]; script.exchange(); returned = script.report(40 - 10 * n, test_loss=49 * n)"
+    )
+    run = make_study(tmp_path, ending).simulate("train.py", "{data}", metrics=METRICS)
+    assert read_returned(run) == pytest.approx({"test_loss": TEST_LOSS})
+    assert read_recorded(run) == pytest.approx({"loss": MEAN_N / best, "test_loss": TEST_LOSS})
+    assert "far above" not in " ".join(run.warnings)
+    assert ("keep their values from round 2: loss" in (run.path / "report.html").read_text()) == (best == 2)
+
+
+@pytest.mark.parametrize("privacy", [{}, {"secureAggregation": "Everyone"}])
+def test_published_names_keep_their_values_through_a_restart(tmp_path: Path, privacy: dict[str, str]) -> None:
+    ending = "script.exchange(); returned = script.report(40 - 10 * n, loss=49, test_loss=49 * n); die_once()"
+    study = make_study(tmp_path, ending)
+    study.mark("silo-1", "dies")
+    run = study.run("train.py", "{data}", metrics=METRICS, privacy=privacy)
+    assert read_returned(run) == pytest.approx({"loss": np.nan, "test_loss": TEST_LOSS}, nan_ok=True)
+    assert read_recorded(run) == pytest.approx({"loss": MEAN_N / 2, "test_loss": TEST_LOSS})
+
+
+@pytest.mark.parametrize(
+    ("before", "spec", "reason"),
+    [
+        ("script.exchange()", {}, "the closing round has sent unchanged weights"),
+        ("script.exchange()", {"rounds": 2}, "the job has not asked this silo"),
+        ("script.exchange(); model['w'] += 1", {}, "the weights have changed since"),
+        ("script.exchange(); script.report(10 * n, loss=n / 2)", {}, "the closing round's model was evaluated"),
+        ("model['w'] += 1; script.exchange()", {"privacy": {"minExamples": 10}}, "the job has withheld"),
+    ],
+)
+def test_an_unpublished_value_gives_nan(tmp_path: Path, capfd, before: str, spec: dict[str, Any], reason: str) -> None:
+    run = make_study(tmp_path, f"{before}; returned = script.report(1, loss=49)").simulate("train.py", "{data}", **spec)
+    assert run.outcome == "Complete"
+    assert np.isnan(read_returned(run)["loss"])
+    assert f"`report` returns NaN for loss, since {reason}" in read_output(capfd)
+
+
+def test_a_repeated_validation_gives_the_published_value(tmp_path: Path) -> None:
+    study = make_study(tmp_path, "script.exchange(); returned = script.report(10 * n, loss=n / 2)")
+    assert read_returned(study.simulate("train.py", "{data}")) == pytest.approx({"loss": MEAN_N / 2})
+
+
+@pytest.mark.parametrize("command", [pytest.param("simulate", marks=pytest.mark.essential), "run"])
+def test_a_report_without_a_closing_round_is_a_warning(tmp_path: Path, command: str) -> None:
+    study = make_study(tmp_path, "returned = script.report(30, loss=49)")
+    run = getattr(study, command)("train.py", "{data}")
+    assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(2))
+    assert np.isnan(read_returned(run)["loss"])
+    assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)
