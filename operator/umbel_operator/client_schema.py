@@ -48,6 +48,8 @@ PURPOSE_CHARACTERS = 1000
 CONTACT_CHARACTERS = 200
 NOT_ENOUGH = ": not enough "  # in a message, before the names of resources
 SNAPSHOT_RUNS = "the silo takes a snapshot of its data"  # the message of Ready, whose reason then is Starting
+# A message of the reason Denied. Hubs up to 0.8.0 would take a new reason for a refusal by the site file.
+EARLIER_VERSION_DENIED = "the silo's administrator denied an earlier version, and has not lifted that denial"
 EARLIER_DEADLINE = "EarlierDeadline"  # reason of Accepted: the client runs, but a longer deadline is not allowed yet
 REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
 SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"

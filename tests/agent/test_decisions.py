@@ -234,3 +234,15 @@ def test_an_earlier_release_finds_each_document_as_the_first_value(silo: Silo, a
     listed = api.client.listed(kube.CONFIG_MAP.path(silo.namespace), "umbel.dev/component=approvals")
     assert all(len(item["data"]) > 1 for item in listed)
     assert [next(iter(item["data"])) for item in listed] == ["answers.json", "requests.json", "series.json"]
+
+
+def test_an_approver_requests_changes_and_then_denies_permanently(silo: Silo) -> None:
+    def status_of(version: str) -> str:
+        asked = requests_text({REQUEST.name: replace(REQUEST, uid=version)})
+        silo.use(lambda storage: storage.approvals.write_requests(asked), "agent")
+        return silo.ask("pending", "--all").splitlines()[1].split()[-1]
+
+    silo.ask("deny", "digits", "--until-changed")
+    assert [status_of("second"), status_of(REQUEST.uid)] == ["Waiting", "Denied"]
+    silo.ask("deny", "digits")
+    assert status_of("second") == "Denied"

@@ -26,6 +26,7 @@ TRAINING: Final = "Training"
 SERVER_NOT_ANSWERING: Final = "ServerNotAnswering"  # also a reason of ServerReady
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
 TOO_MANY_DENIALS: Final = "too many silos have denied the job"  # begins a message of that reason, for `umbel status`
+TOO_MANY_REFUSALS: Final = "too few silos allow the job"  # the same, if a site file refuses it
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
 WAITING_FOR_EARLIER_JOB: Final = "WaitingForEarlierJob"
 WAITING_FOR_APPROVAL: Final = "WaitingForApproval"
@@ -65,6 +66,8 @@ NO_REPORT: Final = "NoReport"
 
 # Reasons that an agent gives while the silo's administrator has not answered.
 UNAPPROVED: Final = ("ApprovalPending", "ApprovalOutdated")
+DENIED_EARLIER: Final = "DeniedEarlier"
+DENIALS: Final = ("Denied", DENIED_EARLIER)  # decisions of a person, unlike refusals by a site file
 
 # Reasons that an agent gives while the silo's scheduler has not started the client yet.
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})

@@ -16,6 +16,7 @@ ASK_HUB: Final = "ask the hub's administrator"
 ASK_SILO: Final = "ask the silo's administrator"
 CHANGE_OR_ASK: Final = "change the job, or ask the silo's administrator to allow it"
 FEWER_RESOURCES: Final = "ask for less in spec.silos[].resources, or ask the silo's administrator"
+LIFT_DENIAL: Final = f"{ASK_SILO} to lift the denial with `umbel agent approve`"
 WAIT: Final = "wait"
 
 TAKING_SNAPSHOT: Final = "TakingSnapshot"
@@ -50,7 +51,7 @@ WAITS: Final = {
     ),
 }
 
-# The job itself is wrong, and that is known before any client runs.
+# The job cannot use the silo, and that is known before any client runs.
 MISTAKES: Final = {
     "NoSuchSilo": Cause(
         "the hub has no silo named {}", "the job's author has to correct spec.silos (see `umbel silo list`)"
@@ -60,6 +61,7 @@ MISTAKES: Final = {
         "the job's author has to correct spec.silos[].dataset (see `umbel silo list`)",
     ),
     "VersionMismatch": Cause("the agent of {} is too old for this job", "the silo's administrator has to upgrade it"),
+    "DeniedEarlier": Cause("an earlier version of the job was denied in {}, and that still applies", LIFT_DENIAL),
 }
 
 AT_THE_HUB: Final = {

@@ -15,13 +15,13 @@ from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.decisions.series import JobSeries, job_key
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage.audit_record import AuditRecord, unusable
-from umbel_operator.agent.values.answers import Answers, approval_state
+from umbel_operator.agent.values.answers import Answers, approval_state, has_denial
 from umbel_operator.agent.values.request import ApprovalRequest
 
 
 def covering(request: ApprovalRequest, answers: Answers, known: Iterable[JobSeries], site: SiteFile) -> list[JobSeries]:
     """Returns the series that can decide about a request."""
-    if approval_state(request, answers) in ("Approved", "Denied"):
+    if approval_state(request, answers) == "Approved" or has_denial(request, answers):
         return []
     return [series for series in known if series.covers(request, site)]
 

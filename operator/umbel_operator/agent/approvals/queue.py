@@ -36,7 +36,7 @@ class ApprovalQueue:
     ``store`` is None if the policy needs no approvals. Each of the administrator's decisions goes into ``record``.
 
     A request stays in the store as long as its FederatedClient exists, because the administrator's next answer drops
-    the answers to all requests that are gone. For the same reason, an agent that has just started continues with the
+    the approvals of all requests that are gone. For the same reason, an agent that has just started continues with the
     stored requests, and an answered request stays even while the policy refuses its client.
     """
 
@@ -125,7 +125,7 @@ class ApprovalQueue:
         if not self._has_answers:
             self._adopt_requests(documents.requests)
         try:
-            self.answers = read_answers(documents.answers)
+            self.answers = read_answers(documents.answers, documents.until_changed)
         except ValueError as error:
             logs.error("the answers of the administrator cannot be read: nothing is approved", error=str(error))
             self.answers = {}

@@ -24,6 +24,7 @@ from umbel_operator.agent.settings.site_datasets import ADD_LOCATION, SiteDatase
 from umbel_operator.agent.values.answers import Answers, approval_state
 from umbel_operator.agent.values.federatedclient import FederatedClient, JobReference
 from umbel_operator.agent.values.request import request_of
+from umbel_operator.client_schema import EARLIER_VERSION_DENIED
 
 ALLOWED = "PolicyAllows"
 IMAGE_NOT_ALLOWED = "ImageNotAllowed"
@@ -108,6 +109,15 @@ class Decision:
     def message(self) -> str:
         """The message for the hub."""
         return WORDS[self.reason]
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierDenial(Decision):
+    """The refusal of a job because an earlier version of it was denied permanently."""
+
+    @property
+    def message(self) -> str:
+        return EARLIER_VERSION_DENIED
 
 
 def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
@@ -310,7 +320,10 @@ def _peers_pinned(client: FederatedClient, site: SiteFile) -> bool | None:
 def _decide_by_approval(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
     if site.policy.approval == "Auto":
         return Decision(ALLOWED, "the policy approves automatically", pinned=_peers_pinned(client, site))
-    state = approval_state(request_of(client), answers)
+    request = request_of(client)
+    state = approval_state(request, answers)
+    if state == "Denied" and answers[client.name].fingerprint != request.fingerprint:
+        return EarlierDenial(DENIED)
     if state == "Approved":
         return Decision(ALLOWED, f"approved by {answers[client.name].by}", pinned=_peers_pinned(client, site))
     return Decision(_REASON_BY_APPROVAL_STATE[state])

@@ -28,9 +28,10 @@ SERIES = "series.json"
 DOCUMENTS = (REQUESTS, ANSWERS, SERIES)
 # In a ConfigMap, these sort after the document, because releases up to 0.7.0 read its first value.
 UNRECORDED = "unrecorded.jsonl"
+UNTIL_CHANGED = "until-changed.txt"
 RECEIPTS = "written.txt"
 APPROVED_IMAGES = "reviewed.json"
-OF_ADMINISTRATOR = (ANSWERS, SERIES, UNRECORDED)  # these are written even if the disk is full
+OF_ADMINISTRATOR = (ANSWERS, SERIES, UNRECORDED, UNTIL_CHANGED)  # these are written even if the disk is full
 LOOK_SECONDS = 1.0
 ADMINISTRATOR = "umbel-administrator"
 
@@ -40,6 +41,7 @@ class Documents:
     """The stored documents as text. A document that does not exist is "".
 
     ``approved_images``: the agent's extract of the audit record, for an approver who may not read that.
+    ``until_changed``: which denials apply to only one version; see `answers.ChangeRequest`.
     """
 
     requests: str = ""
@@ -48,6 +50,7 @@ class Documents:
     unrecorded: str = ""
     receipts: str = ""
     approved_images: str = ""
+    until_changed: str = ""
 
 
 Update = Callable[[str], str]
@@ -62,9 +65,11 @@ class ApprovalStore(Protocol):
 
     async def read(self) -> Documents: ...
     async def write_requests(self, text: str, receipts: str = "", approved_images: str = "") -> None: ...
-    async def write_answers(self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged) -> bool:
+    async def write_answers(
+        self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged, *, until_changed: str = ""
+    ) -> bool:
         """Returns False if the document has changed since ``before`` was read. ``document``: ANSWERS or SERIES.
-        ``update`` changes the unrecorded decisions in the same write."""
+        ``update`` changes the unrecorded decisions in the same write. ``until_changed`` goes with ANSWERS."""
         ...
 
     def changes(self) -> AsyncIterator[None]:
@@ -84,7 +89,9 @@ class FolderStore:
         self._reserve = DiskReserve(state.expanduser())
 
     async def read(self) -> Documents:
-        return Documents(*(self._text(name) for name in (*DOCUMENTS, UNRECORDED, RECEIPTS, APPROVED_IMAGES)))
+        return Documents(
+            *(self._text(name) for name in (*DOCUMENTS, UNRECORDED, RECEIPTS, APPROVED_IMAGES, UNTIL_CHANGED))
+        )
 
     async def write_requests(self, text: str, receipts: str = "", approved_images: str = "") -> None:
         self._write_if_changed(APPROVED_IMAGES, approved_images)
@@ -92,7 +99,9 @@ class FolderStore:
         self._write_if_changed(RECEIPTS, receipts)
         self._refill_reserve()
 
-    async def write_answers(self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged) -> bool:
+    async def write_answers(
+        self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged, *, until_changed: str = ""
+    ) -> bool:
         with self._locked():
             if self._text(document) != before:
                 return False
@@ -101,6 +110,8 @@ class FolderStore:
             with suppress(OSError):
                 self._write_if_changed(UNRECORDED, update(decisions))
             try:
+                if document == ANSWERS:
+                    self._write_if_changed(UNTIL_CHANGED, until_changed)
                 self._write(document, text)
             except OSError:
                 self._write_if_changed(UNRECORDED, decisions)
@@ -119,7 +130,7 @@ class FolderStore:
 
     async def delete(self, unrecorded: str = "") -> None:
         with self._locked():
-            for name in (*DOCUMENTS, RECEIPTS, APPROVED_IMAGES):
+            for name in (*DOCUMENTS, RECEIPTS, APPROVED_IMAGES, UNTIL_CHANGED):
                 (self._folder / name).unlink(missing_ok=True)
             if unrecorded:
                 with suppress(OSError):  # on a full disk, the file stays as it is
@@ -207,7 +218,15 @@ class ConfigMapStore:
         unrecorded = data[ANSWERS].get(UNRECORDED, "") + data[SERIES].get(UNRECORDED, "")
         requests, answers, series = (data[name].get(name, "") for name in DOCUMENTS)
         receipts, approved_images = (data[REQUESTS].get(name, "") for name in (RECEIPTS, APPROVED_IMAGES))
-        return Documents(requests, answers, series, unrecorded, receipts, approved_images)
+        return Documents(
+            requests=requests,
+            answers=answers,
+            series=series,
+            unrecorded=unrecorded,
+            receipts=receipts,
+            approved_images=approved_images,
+            until_changed=data[ANSWERS].get(UNTIL_CHANGED, ""),
+        )
 
     async def _data(self) -> dict[str, dict[str, str]]:
         """Returns the data of each document's ConfigMap."""
@@ -224,12 +243,16 @@ class ConfigMapStore:
             await ConfigMapStore(self._api, self._namespace, self._silo).write_requests(text, receipts, approved_images)
             self._agent = ""
 
-    async def write_answers(self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged) -> bool:
+    async def write_answers(
+        self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged, *, until_changed: str = ""
+    ) -> bool:
         live = await self._api.get(kube.CONFIG_MAP, self._name(document), self._namespace)
         data = (await self._data())[document]
         if data.get(document, "") != before:
             return False
         config_map = self._config_map(document, text, {UNRECORDED: update(data.get(UNRECORDED, ""))})
+        if until_changed or UNTIL_CHANGED in data:  # an apply does not remove a key that `create` has written
+            config_map["data"][UNTIL_CHANGED] = until_changed
         if live is not None:  # if two administrators write at once, one of them has to read again
             config_map["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         try:

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Literal
 
 from umbel_operator.agent.values.request import ApprovalRequest
+from umbel_operator.digest import digest
 
 Verdict = Literal["Approved", "Denied"]
 
@@ -33,6 +34,14 @@ class SeriesAnswer(ApprovalAnswer):
     series: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class ChangeRequest(ApprovalAnswer):
+    """A denial of only one version of a job, from `umbel agent deny --until-changed`.
+
+    It is stored as a plain denial, with its key in a separate text, because 0.8.0 rejects unknown keys in the answers.
+    """
+
+
 Answers = Mapping[str, ApprovalAnswer]
 
 
@@ -40,22 +49,50 @@ def answers_text(answers: Answers) -> str:
     return json.dumps({name: asdict(answers[name]) for name in sorted(answers)}, indent=1)
 
 
-def read_answers(text: str) -> dict[str, ApprovalAnswer]:
-    """Raises ValueError. Answers that cannot be read approve nothing."""
+def until_changed_text(before: Answers, after: Answers) -> str:
+    """Returns the keys of the change requests, to be stored just before the answers are replaced.
+
+    The text is valid for both versions of the answers, because the agent may read between the two writes.
+    """
+    by_key = {_key(answer): answer for answer in (*before.values(), *after.values())}
+    return " ".join(key for key, answer in by_key.items() if isinstance(answer, ChangeRequest))
+
+
+def _key(answer: ApprovalAnswer) -> str:
+    return digest(asdict(answer))
+
+
+def read_answers(text: str, until_changed: str = "") -> dict[str, ApprovalAnswer]:
+    """Parses the stored answers.
+
+    Args:
+        until_changed: The result of `until_changed_text`.
+
+    Raises:
+        ValueError: The answers are damaged, and so approve nothing.
+    """
     try:
         answers = {str(name): ApprovalAnswer(**entry) for name, entry in json.loads(text or "{}").items()}
     except (TypeError, AttributeError, RecursionError) as error:
         raise ValueError(str(error)) from None
     if any(answer.verdict not in ("Approved", "Denied") for answer in answers.values()):
         raise ValueError("a verdict is Approved or Denied")
-    return answers
+    keys = set(until_changed.split())
+    return {
+        name: ChangeRequest(**asdict(answer)) if _key(answer) in keys else answer for name, answer in answers.items()
+    }
+
+
+def has_denial(request: ApprovalRequest, answers: Answers) -> bool:
+    """Whether the last answer to any version of the job was a denial. Then no series can approve the job."""
+    return request.name in answers and answers[request.name].verdict == "Denied"
 
 
 def approval_state(request: ApprovalRequest, answers: Answers) -> Literal["Approved", "Denied", "Changed", "Waiting"]:
     """Returns "Changed" if another version of the request was approved. A denied request stays denied when it changes,
-    until the administrator approves it."""
+    unless the denial was a `ChangeRequest`."""
     answer = answers.get(request.name)
-    if answer is None:
+    if answer is None or (isinstance(answer, ChangeRequest) and answer.fingerprint != request.fingerprint):
         return "Waiting"
     if answer.verdict == "Denied":
         return "Denied"
@@ -63,8 +100,18 @@ def approval_state(request: ApprovalRequest, answers: Answers) -> Literal["Appro
 
 
 def answered(
-    answers: Answers, requests: Mapping[str, ApprovalRequest], name: str, verdict: Verdict, by: str, at: str, note: str
+    answers: Answers,
+    requests: Mapping[str, ApprovalRequest],
+    name: str,
+    verdict: Verdict,
+    by: str,
+    at: str,
+    note: str,
+    *,
+    until_changed: bool = False,
 ) -> dict[str, ApprovalAnswer]:
-    """Adds an answer and drops those whose requests are gone. Raises KeyError if there is no such request."""
-    answer = ApprovalAnswer(requests[name].fingerprint, verdict, by, at, note)
-    return {**{known: earlier for known, earlier in answers.items() if known in requests}, name: answer}
+    """Adds an answer and drops the approvals whose requests are gone. Raises KeyError if there is no such request."""
+    kind = ChangeRequest if until_changed else ApprovalAnswer
+    answer = kind(requests[name].fingerprint, verdict, by, at, note)
+    kept = {known: earlier for known, earlier in answers.items() if known in requests or earlier.verdict == "Denied"}
+    return {**kept, name: answer}

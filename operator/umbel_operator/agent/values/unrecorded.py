@@ -14,7 +14,7 @@ from typing import Literal
 
 from pydantic import BaseModel
 
-from umbel_operator.agent.values.answers import ApprovalAnswer
+from umbel_operator.agent.values.answers import ApprovalAnswer, ChangeRequest
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.digest import digest
 
@@ -40,6 +40,7 @@ class SiloDecision(BaseModel, frozen=True):
     image: str = ""
     series: str = ""
     limits: str = ""
+    until_changed: bool = False
 
     @classmethod
     def of(cls, name: str, answer: ApprovalAnswer, request: ApprovalRequest | None, nonce: str = "") -> SiloDecision:
@@ -50,6 +51,7 @@ class SiloDecision(BaseModel, frozen=True):
             key=digest([name, answer.at, answer.verdict, nonce]),
             verdict=answer.verdict,
             name=name,
+            until_changed=isinstance(answer, ChangeRequest),
             # An answer that was written by hand may have a number or null in place of a text.
             **{field: str(getattr(answer, field) or "") for field in ("by", "at", "fingerprint", "note")},
             **{field: getattr(request, field) for field in about},

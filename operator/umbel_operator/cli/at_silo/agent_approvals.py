@@ -18,7 +18,7 @@ from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.decisions.policy import TO_BE_ASKED
 from umbel_operator.agent.decisions.series import VARIABLE
 from umbel_operator.agent.storage.approvals import ANSWERS, ApprovalStore
-from umbel_operator.agent.values.answers import Verdict, answered, answers_text, approval_state
+from umbel_operator.agent.values.answers import Verdict, answered, answers_text, approval_state, until_changed_text
 from umbel_operator.agent.values.printable import printable
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.agent.values.unrecorded import SiloDecision
@@ -43,6 +43,7 @@ from umbel_operator.cli.at_silo.stored_approvals import (
 )
 from umbel_operator.cli.table import show
 
+AFTER_CHANGE_REQUEST = "You asked for changes to an earlier version. This version waits for your answer."
 SUBMITTED_AGAIN = "It was changed or submitted again after its denial, and stays denied unless you approve it."
 
 
@@ -109,7 +110,7 @@ def _describe(
         click.echo(f"\nThis silo does not run the image, but the code in: {', '.join(state.site.local_code)}")
     for request, stored, status in listed:
         of_site = [
-            *([SUBMITTED_AGAIN] if _changed_since_denial(request, stored) else ()),
+            *_denial_lines(request, stored),
             *(review_lines(request, answers, state.site) if status != "Approved" else ()),
             *series_lines(request, stored, state),
             *spending_lines(request, state),
@@ -168,6 +169,11 @@ def approve(
 
 @click.command("deny")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@click.option(
+    "--until-changed",
+    is_flag=True,
+    help="Deny only this version. When the job is changed or submitted again, it waits for your approval.",
+)
 @click.option("--note", default="", help="Your reason. It stays in the silo.")
 @click.option(
     "--timeout",
@@ -176,13 +182,15 @@ def approve(
     help="How long to wait for the clients' end. Default: two minutes more than the site file gives a client to stop.",
 )
 @silo_options
-def deny(names: tuple[str, ...], note: str, timeout: float | None, **where: Any) -> int:
+def deny(names: tuple[str, ...], until_changed: bool, note: str, timeout: float | None, **where: Any) -> int:
     """Refuse requests, or withdraw approvals.
+
+    Without --until-changed, later jobs of the same name are denied too, until you approve one.
 
     It returns when their clients have ended, also if no agent runs. Otherwise it fails, and says what may still run.
     """
     state = AgentState.of(**where)
-    code = confirm_stop(_answer(names, "Denied", note, state), state, timeout)
+    code = confirm_stop(_answer(names, "Denied", note, state, until_changed=until_changed), state, timeout)
     record_decisions(state)  # last, because a stop never waits for the record
     return code
 
@@ -208,7 +216,13 @@ def _mapping_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
 
 
 def _answer(
-    names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None
+    names: tuple[str, ...],
+    verdict: Verdict,
+    note: str,
+    state: AgentState,
+    digest: str | None = None,
+    *,
+    until_changed: bool = False,
 ) -> list[ApprovalRequest]:
     """Stores the answers, and returns the requests that they are for."""
     by = user_name()
@@ -232,21 +246,36 @@ def _answer(
         answers = stored.answers
         known = stored.requests
         for request in requests:
-            answers = answered(answers, known, request.name, verdict, by, moment, note)
+            answers = answered(
+                answers, known, request.name, verdict, by=by, at=moment, note=note, until_changed=until_changed
+            )
         decisions = [SiloDecision.of(request.name, answers[request.name], request, nonce) for request in requests]
-        return await stored.write(ANSWERS, answers_text(answers), decisions)
+        keys = until_changed_text(stored.answers, answers)
+        return await stored.write(ANSWERS, answers_text(answers), decisions, until_changed=keys)
 
     requests = with_stores(work, state)
     for request in requests:
         what = f"{request.namespace}/{request.job}, {request.image}, {request.code}, {request.amounts()}"
         click.echo(f"{verdict.lower()} {request.name}: {what}")
+    if until_changed:
+        click.echo("the next version will wait for your approval; tell the job's author what to change")
     return requests
 
 
 def _changed_since_denial(request: ApprovalRequest, stored: StoredApprovals) -> bool:
-    """A job that is submitted again stays denied, but the administrator has not seen it yet."""
+    """Whether the last answer denied another version, so that the administrator has not seen this one."""
     answer = stored.answers.get(request.name)
     return answer is not None and answer.verdict == "Denied" and answer.fingerprint != request.fingerprint
+
+
+def _denial_lines(request: ApprovalRequest, stored: StoredApprovals) -> list[str]:
+    """Reminds the administrator of the denial of an earlier version."""
+    if not _changed_since_denial(request, stored):
+        return []
+    answers = stored.answers
+    reminder = SUBMITTED_AGAIN if approval_state(request, answers) == "Denied" else AFTER_CHANGE_REQUEST
+    note = answers[request.name].note
+    return [reminder, printable(f"Your note: {note}")] if note else [reminder]
 
 
 def _asked_for(request: ApprovalRequest) -> list[str]:

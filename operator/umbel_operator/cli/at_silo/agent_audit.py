@@ -139,7 +139,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
         case entries.ANSWERED:
             answer = entry["answer"]
             series = f"; as {entry['series']}: {entry.get('limits')}" if "series" in entry else ""
-            return f"{answer['verdict'].lower()} by {answer['by']} at {answer['at']}{series}"
+            scope = " until changed" if entry.get("until_changed") else ""
+            return f"{answer['verdict'].lower()}{scope} by {answer['by']} at {answer['at']}{series}"
         case entries.REVOKED:
             return f"{entry['series']} by {entry['by']}" + (f" at {entry['at']}" if "at" in entry else "")
         case entries.TRIED:

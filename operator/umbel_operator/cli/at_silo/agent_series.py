@@ -25,7 +25,7 @@ from umbel_operator.agent.decisions.series import (
 from umbel_operator.agent.storage.approvals import SERIES, ApprovalStore
 from umbel_operator.agent.storage.audit_parts import read_if_allowed
 from umbel_operator.agent.storage.silo_storage import SiloStorage
-from umbel_operator.agent.values.answers import approval_state
+from umbel_operator.agent.values.answers import approval_state, has_denial
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.agent.values.unrecorded import SiloDecision
 from umbel_operator.cli.at_silo.agent_audit import printable, user_name
@@ -78,7 +78,7 @@ def approve_series(name: str, digest: str | None, options: SeriesOptions, state:
         fault = obstacle(request, state.site)
         if fault:
             raise CliError(f"{name}: {fault}")
-        if approval_state(request, stored.answers) == "Denied":
+        if has_denial(request, stored.answers):
             raise CliError(f"{name}: was denied, which no series overrules; approve the job by itself first")
         series = options.series_of(request)
         await _change(stored.store, lambda known: _added(known, series), _approval_of(series))
@@ -156,7 +156,8 @@ def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: Agent
         if not waits and series.name == request.series:
             yield f"It is a job of {series.name}."
         elif waits and series.first.namespace == request.namespace:
-            fault = obstacle(request, state.site)
+            was_denied = has_denial(request, stored.answers)
+            fault = "you denied an earlier version" if was_denied else obstacle(request, state.site)
             if fault:
                 yield f"{series.name} does not cover it: {fault}."
             elif names := series.differences(request):

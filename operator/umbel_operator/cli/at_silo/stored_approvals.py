@@ -50,18 +50,22 @@ class StoredApprovals:
 
     @property
     def answers(self) -> Answers:
-        return _given(read_answers, self.documents.answers, "answers")
+        return _given(
+            partial(read_answers, until_changed=self.documents.until_changed), self.documents.answers, "answers"
+        )
 
     @property
     def series(self) -> list[JobSeries]:
         return _given(read_series, self.documents.series, "series")
 
-    async def write(self, document: str, text: str, decisions: Sequence[SiloDecision]) -> bool:
+    async def write(
+        self, document: str, text: str, decisions: Sequence[SiloDecision], *, until_changed: str = ""
+    ) -> bool:
         """Replaces the answers or the series, and keeps the decisions behind that for the audit record. Returns False
         if somebody else was faster."""
         before = self.documents.series if document == SERIES else self.documents.answers
         update = partial(with_decisions, new=decisions, receipts=self.documents.receipts)
-        return await self.store.write_answers(text, before, document, update)
+        return await self.store.write_answers(text, before, document, update, until_changed=until_changed)
 
     def answers_for(self, request: ApprovalRequest, site: SiteFile) -> Answers:
         """Includes the answer of the series in which the agent has counted the job."""

@@ -14,7 +14,17 @@ from dataclasses import replace
 from umbel.common import silo_rows
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
-from umbel.common.silo_causes import ASK_FOR_LOG, AT_THE_HUB, IN_THE_SILO, MISTAKES, ON_SLURM, WAIT, WAITS, Cause
+from umbel.common.silo_causes import (
+    ASK_FOR_LOG,
+    AT_THE_HUB,
+    IN_THE_SILO,
+    LIFT_DENIAL,
+    MISTAKES,
+    ON_SLURM,
+    WAIT,
+    WAITS,
+    Cause,
+)
 from umbel.common.silo_rows import SiloRow
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.report.gains import describe_gains
@@ -152,7 +162,10 @@ def choose_advice(job: Object) -> str:
         return FOR_SERVER.get(server["reason"], FOR_OTHER_SERVER_FAULTS)
     message = find(conditions, reasons.PROGRESSING).get("message", "")
     if message.startswith(reasons.TOO_MANY_DENIALS):
-        return AFTER_DENIALS
+        is_earlier = any(row.reason == reasons.DENIED_EARLIER for row in silo_rows.read_all(status))
+        return LIFT_DENIAL if is_earlier else AFTER_DENIALS
+    if message.startswith(reasons.TOO_MANY_REFUSALS):
+        return _advise_on_silos([row for row in _read_present_rows(job) if row.state == silo_rows.DENIED])
     if state == reasons.WAITING_FOR_SILOS:
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from umbel.common.patience import patience_seconds
+from umbel.common.silo_causes import LIFT_DENIAL
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
 from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS
@@ -189,8 +190,11 @@ def _fail_denied_preparation(
     denied = denials(job, silos)
     if not denied:
         return None
-    fault = f"spec.prepare: its sums need every silo that trains, but the job was denied in {named(denied)}"
-    return JobOutcome("Failed", PREPARATION_FAILED, f"{fault}; ask why, or start a new job with other silos", now)
+    what, remedy = "the job", "ask why, or start a new job with other silos"
+    if all(silo.reason == reasons.DENIED_EARLIER for silo in silos if silo.participant.name in denied):
+        what, remedy = "an earlier version of the job", f"{LIFT_DENIAL}, and then submit the job again"
+    fault = f"spec.prepare: its sums need every silo that trains, but {what} was denied in {named(denied)}"
+    return JobOutcome("Failed", PREPARATION_FAILED, f"{fault}; {remedy}", now)
 
 
 def has_begun(obj: Object, observed: Observed) -> bool:

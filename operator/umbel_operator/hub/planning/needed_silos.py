@@ -11,8 +11,7 @@ from umbel.job import FederatedJob
 from umbel.manifest.preparation import asks
 from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.participants import SiloStatus
-
-DENIED = "Denied"  # an agent's reason. Unlike a refusal by the site file, it is a decision about this job.
+from umbel_operator.hub.reasons import DENIALS
 
 
 def counting(job: FederatedJob, silos: Iterable[SiloStatus]) -> list[SiloStatus]:
@@ -32,4 +31,4 @@ def needed(obj: Object, job: FederatedJob, observed: Observed) -> int:
 
 def denials(job: FederatedJob, silos: Iterable[SiloStatus]) -> list[str]:
     """Returns the silos of the job's preparation that have denied the job."""
-    return [silo.participant.name for silo in counting(job, silos) if silo.reason == DENIED] if asks(job.spec) else []
+    return [silo.participant.name for silo in counting(job, silos) if silo.reason in DENIALS] if asks(job.spec) else []

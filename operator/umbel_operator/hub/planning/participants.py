@@ -11,7 +11,7 @@ from umbel.common.failure import Failure
 from umbel.common.silo_causes import TAKING_SNAPSHOT
 from umbel.job import FederatedJob, Resources
 from umbel.job import Silo as Participant
-from umbel_operator.client_schema import EARLIER_DEADLINE, SNAPSHOT_RUNS, lacking_resources
+from umbel_operator.client_schema import EARLIER_DEADLINE, EARLIER_VERSION_DENIED, SNAPSHOT_RUNS, lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.job_queue import CLIENT_SLOT
@@ -106,7 +106,7 @@ def _silo_status(
     ready = find(_conditions(client), "Ready")
     accepted = find(_conditions(client), "Accepted")
     if accepted.get("status") == "False":
-        reason = accepted["reason"]
+        reason = reasons.DENIED_EARLIER if accepted.get("message") == EARLIER_VERSION_DENIED else accepted["reason"]
         is_ready = False
     elif not silo.alive:
         reason = reasons.NEVER_SEEN if silo.alive is None else reasons.AGENT_SILENT

@@ -80,7 +80,7 @@ def _remembered(view: JobView, row: Object) -> SiloRow:
 def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, str]:
     """Adds what the silo's agent reports to what the server knows."""
     row = replace(server_row, state=_state(view, silo, server_row), reason="")
-    if row.state == silo_rows.DENIED and silo.reason != "Denied":
+    if row.state == silo_rows.DENIED and silo.reason not in reasons.DENIALS:
         row = replace(row, failure=failure.POLICY, exception="")
     elif silo.failure is not None and not row.failure and row.rounds != silo_rows.ALL:  # else it has recovered
         row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
@@ -113,7 +113,8 @@ def _final(silo: SiloStatus, server_row: SiloRow, row: Object) -> dict[str, str]
 
 
 def has_denied(silo: SiloStatus) -> bool:
-    return not silo.member and silo.reason not in (*reasons.UNAPPROVED, *UNREPORTED, *silo_causes.MISTAKES)
+    undecided = (*reasons.UNAPPROVED, *UNREPORTED, *silo_causes.MISTAKES)
+    return not silo.member and (silo.reason in reasons.DENIALS or silo.reason not in undecided)
 
 
 def _state(view: JobView, silo: SiloStatus, server_row: SiloRow) -> str:

@@ -273,14 +273,17 @@ def _reachability(view: JobView) -> str:
 
 
 def _too_many_denials(view: JobView) -> str:
-    """Returns the message for a job that has no quorum without the silos that have denied it, and "" for any other."""
+    """Returns the message for a job that has no quorum without the silos that refuse it, and "" for any other."""
     counted = counting(view.job, view.silos)
     quorum = needed(view.obj, view.job, view.observed)
     kept_out = (reasons.SILO_SUSPENDED, reasons.NOT_ADMITTED, "StateLost")  # by no decision of the silo
-    remaining = sum(silo.reason in kept_out or not silo_table.has_denied(silo) for silo in counted)
+    refusing = [silo for silo in counted if silo.reason not in kept_out and silo_table.has_denied(silo)]
+    remaining = len(counted) - len(refusing)
     if remaining >= min(quorum, len(counted)):
         return ""
-    return f"{reasons.TOO_MANY_DENIALS}: it needs {quorum}, and has {remaining} left"
+    only_denials = all(silo.reason in reasons.DENIALS for silo in refusing)
+    cause = reasons.TOO_MANY_DENIALS if only_denials else reasons.TOO_MANY_REFUSALS
+    return f"{cause}: it needs {quorum}, and has {remaining} left"
 
 
 def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:

@@ -57,6 +57,12 @@ def test_a_denial_fails_a_preparation(others: dict[str, str]) -> None:
     assert (world.replicas, "Running" in world.desired().values()) == (0, False)
 
 
+def test_a_preparation_says_how_an_earlier_denial_is_lifted() -> None:
+    message = gathering({FIRST: "DeniedEarlier"}, **PREPARED).condition("Failed")["message"]
+    assert f"an earlier version of the job was denied in {FIRST}" in message
+    assert "`umbel agent approve`" in message
+
+
 def test_a_denial_ends_a_preparation_that_waits_for_approvals() -> None:
     world = gathering({FIRST: "ApprovalPending", LAST: "ApprovalPending"}, **PREPARED)
     world.answers[FIRST] = "Denied"

@@ -10,6 +10,7 @@ import pytest
 from umbel.common import silo_rows
 from umbel_operator.cli.results import job_screen
 from umbel_operator.conditions import find
+from umbel_operator.hub.cache.trim import trimmed
 from umbel_operator.hub.planning.admission import ANSWER_SECONDS
 from umbel_operator.hub.planning.plan import SetStatus
 
@@ -170,18 +171,40 @@ def test_a_refusal_by_policy_is_a_failure_and_a_denial_is_a_decision(answer: str
     assert (row["state"], row.get("failure")) == ("Denied", failure)
 
 
-@pytest.mark.parametrize("answer", ["Denied", "ClientNotAllowed"])
+@pytest.mark.parametrize(
+    ("answer", "cause", "advice"),
+    [
+        ("Denied", "too many silos have denied", job_screen.AFTER_DENIALS),
+        ("DeniedEarlier", "too many silos have denied", "lift the denial with `umbel agent approve`"),
+        ("ClientNotAllowed", "too few silos allow", "ask the silo's administrator to allow it"),
+    ],
+)
 @pytest.mark.parametrize(("denials", "stuck"), [(1, False), (2, True), (4, True)])
-def test_a_job_that_denials_leave_without_a_quorum_says_so(answer: str, denials: int, stuck: bool) -> None:
+def test_a_job_that_denials_leave_without_a_quorum_says_so(
+    answer: str, cause: str, advice: str, denials: int, stuck: bool
+) -> None:
     world = started()
     world.answers = dict.fromkeys(SILOS[:denials], answer)
     world.serve("Gathering", message="0 members are connected")
     world.settle()
     assert world.said("Progressing") == ("True", "WaitingForSilos")
     shown = screen(world)
-    assert (f"denied the job: it needs 3, and has {4 - denials} left" in shown) == stuck
-    assert shown.endswith(job_screen.AFTER_DENIALS) == stuck
+    assert (f"{cause} the job: it needs 3, and has {4 - denials} left" in shown) == stuck
+    assert shown.endswith(advice) or not stuck
     assert ("connected" in shown) != stuck
+
+
+def test_an_earlier_denial_is_a_warning_before_the_job_ends() -> None:
+    world = started()
+    world.answers = {LAST: "DeniedEarlier"}
+    world.settle()
+    assert rows(world)[LAST] == {"state": "Denied", "reason": "DeniedEarlier"}
+    assert list(job_screen.warnings(world.obj))[:1] == [
+        f"an earlier version of the job was denied in {LAST}, and that still applies; "
+        "ask the silo's administrator to lift the denial with `umbel agent approve`"
+    ]
+    (client,) = (client for client in world.clients.values() if client["spec"]["silo"] == LAST)
+    assert "earlier version" in trimmed(client)["status"]["conditions"][0]["message"]
 
 
 def test_a_lost_state_is_not_called_a_denial() -> None:
