@@ -17,7 +17,7 @@ SILO = f"{PREFIX}/silo"
 COMPONENT = f"{PREFIX}/component"
 DIGEST = f"{PREFIX}/digest"  # annotation: the digest of the object as it was applied
 SUBMITTER = f"{PREFIX}/submitter"  # annotation of a job: the user who has created it, or last changed its spec
-FETCHED = f"{PREFIX}/fetched"  # annotation of a job: its uid, once `umbel submit` has fetched its results
+FETCHED = f"{PREFIX}/fetched"  # annotation of a job: its uid, once somebody has fetched its results
 # Annotations of a job, for the owners of the data.
 PURPOSE = f"{PREFIX}/purpose"
 CONTACT = f"{PREFIX}/contact"
@@ -28,6 +28,9 @@ FINISHED = f"{PREFIX}/finished"
 # Two more, which outlive its job.
 TOTAL = f"{PREFIX}/total"
 FAILURE = f"{PREFIX}/failure"
+# A model volume gets these, and its job's SUBMITTER and FETCHED, when the job is deleted.
+DELETED = f"{PREFIX}/deleted"  # the time
+UNTRAINED = f"{PREFIX}/untrained"  # "true" if no round was committed
 READER = f"{PREFIX}/reader"  # annotation of a model volume: pull secrets and placement for a pod that reads it
 SERVER_ADDRESS = f"{PREFIX}/server-address"  # annotation of a FederatedClient: where the entrance reaches its server
 AGENT_REPORT = f"{PREFIX}/agent"  # annotation of an agent's Lease

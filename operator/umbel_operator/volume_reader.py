@@ -75,7 +75,7 @@ class SharedReader(contextlib.AsyncExitStack):
 async def output(kube: Kube, claim: VolumeClaim, command: list[str]) -> AsyncIterator[AsyncIterator[bytes]]:
     """Yields the blocks that the command prints. Raises CliError or ApiError."""
     user = claim.user
-    if user is not None and _mounts(user, claim.name):
+    if user is not None and mounts(user, claim.name):
         container = _running_container(user)
         pod = user["metadata"]["name"]
         if container:
@@ -139,7 +139,7 @@ async def release(kube: Kube, claim: str, namespace: str) -> list[str]:
     holders = []
     for pod in await kube.list(POD, namespace):
         meta = pod["metadata"]
-        if not _mounts(pod, claim):
+        if not mounts(pod, claim):
             continue
         own = meta["name"].startswith(POD_PREFIX) and (meta.get("labels") or {}).get(names.MANAGED_BY) == "umbel"
         if own and pod["spec"]["containers"][0]["name"] == READER and not await _in_use(kube, pod):
@@ -168,7 +168,7 @@ async def _in_use(kube: Kube, pod: Object) -> bool:
         return True
 
 
-def _mounts(pod: Object, claim: str) -> bool:
+def mounts(pod: Object, claim: str) -> bool:
     claims = (volume.get("persistentVolumeClaim") or {} for volume in pod["spec"].get("volumes") or ())
     return "deletionTimestamp" not in pod["metadata"] and any(each.get("claimName") == claim for each in claims)
 

@@ -17,10 +17,12 @@ from umbel_operator.agent.decisions.policy import Decision
 from umbel_operator.agent.decisions.series import JobSeries, job_key
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.values.answers import ApprovalAnswer
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.agent.values.snapshot_messages import TakenSnapshot, without_details
 from umbel_operator.agent.values.unrecorded import SiloDecision
+from umbel_operator.conditions import timestamp
 
 ALLOWED = "allowed"
 REFUSED = "refused"
@@ -34,6 +36,7 @@ COUNTED = "counted"
 REVOKED = "revoked"
 TRIED = "tried"
 SNAPSHOT = "snapshot"
+PRUNED = "pruned"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -134,6 +137,28 @@ def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:
     """``name``: that of the FederatedClient. ``rounds_by_job``: see `ManagedClient.rounds_until_stopped`."""
     for uid, rounds in rounds_by_job.items():
         yield {"audit": STOPPED, "name": name, "uid": uid, "rounds_sent": rounds or "none"}
+
+
+def state_pruned(owner: Owner) -> Entry:
+    """Notes the removal of a job's state."""
+    return {
+        "audit": PRUNED,
+        "name": owner.client,
+        "namespace": owner.job_namespace,
+        "job": owner.job,
+        "uid": owner.job_uid,
+    }
+
+
+def image_pruned(image: str, pulled_at: float) -> Entry:
+    """Notes the removal of an image. The time tells it from an earlier removal of the same image."""
+    return {"audit": PRUNED, "key": image, "image": image, "pulled_at": timestamp(pulled_at)}
+
+
+def needs_pruned_state(entries: Iterable[Entry], client: FederatedClient) -> bool:
+    """Whether the state of this job, or of the job that it continues, was pruned."""
+    uids = {job.uid for job in (client.job, client.continues) if job is not None}
+    return any(entry["audit"] == PRUNED and entry.get("uid") in uids for entry in entries)
 
 
 def of_ledgers(grants: Grants) -> Iterator[Entry]:

@@ -79,10 +79,14 @@ class OpenBackend:
             yield
 
     def belongs_to(self, access: Access) -> None:
-        """Tells the backend which hub it works for, unless the name of a Secret has told it. A hub is known by its
-        cluster's CA, because its address may change."""
+        """Tells the backend which hub it works for, unless the name of a Secret has told it."""
         if isinstance(self.backend, KubernetesBackend) and not self.backend.hub:
-            self.backend.hub = short_hash(access.authorities or access.server)
+            self.backend.hub = hub_label(access)
+
+
+def hub_label(access: Access) -> str:
+    """Identifies a hub by its cluster's CA, because its address may change."""
+    return short_hash(access.authorities or access.server)
 
 
 @asynccontextmanager

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from umbel.privacy.endorsement import endorse
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel_operator import kube, logs
-from umbel_operator.agent.audit.entries import of_ledgers
+from umbel_operator.agent.audit.entries import needs_pruned_state, of_ledgers
 from umbel_operator.agent.decisions import terms as job_terms
 from umbel_operator.agent.decisions.ledger import Debit, Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.decisions.policy import (
@@ -131,6 +131,8 @@ async def grant(
     it must not start. Raises BackendError. ``record``: gets the debits, and gives back those that a ledger has lost."""
     if decision.reason not in TO_BE_ASKED:
         return decision, ""
+    if record is not None and needs_pruned_state(record.known(), client):
+        return Decision(STATE_LOST, "`umbel agent prune` has removed the state that it needs"), ""
     try:
         if client.continues is not None and await _was_debited(store, record, client.continues):
             return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a dataset with a budget"), ""

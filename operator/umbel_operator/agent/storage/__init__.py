@@ -15,4 +15,6 @@ membership     hub credentials; see also `proxy_notes`
 trial_results  the metrics of training alone
 trial_models   the models of training alone
 client_files   a client's log, state and saved files
+
+`pulled_images` records the images that the agent has pulled on a machine.
 """

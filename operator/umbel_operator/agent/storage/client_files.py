@@ -51,7 +51,8 @@ class ClientChoice:
         found = sorted(uid for uid in by_uid if uid.startswith(self.uid))
         if not found:
             remedy = (
-                "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState"
+                "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState, "
+                "until it is pruned"
             )
             raise NoClientState(f"{self.job}: no state of this job in {where}; {remedy}")
         existing = [uid for uid in found if not is_retained(by_uid[uid])]
@@ -123,6 +124,7 @@ class FilesInFolder:
         except OSError as error:
             kind = NoClientState if isinstance(error, FileNotFoundError) else CliError
             raise kind(f"{self.state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
+        found = {uid: kept for uid, kept in found.items() if not os.path.exists(kept.folder / directory.PRUNED)}
         return self.choice.pick(found, str(self.state.path), lambda kept: kept.owner.retained).folder
 
 

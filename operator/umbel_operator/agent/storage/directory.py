@@ -7,6 +7,7 @@
   reserve/          disk space for a denial, see `reserve`
   trials/           the folders of trials that run
   alone/            the metrics of whole trials
+  pulled-images/    a record of each image that the agent has pulled
   clients/<client>-<job's uid>/
     owner.json      the client and the job that the folder belongs to
     attempt.json    the last start of the client
@@ -18,6 +19,7 @@
     report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     tmp/            /tmp and the home directory of a client in a container
     container.json  what its container on this machine is started with, as long as that may exist
+    pruned          exists once `umbel agent prune` has left only the privacy records in state/
     client.log
 """
 
@@ -48,6 +50,7 @@ REPORT = "report.json"
 LOG = "client.log"
 BEGUN = "begun"  # seconds since the epoch, for policy.maxSeconds
 TOKEN = "token"  # identifies the wanted start; the client and its script compare it with their own token
+PRUNED = "pruned"
 TLS = "tls"
 STATE = "state"
 TMP = "tmp"

@@ -85,6 +85,13 @@ def policy(site: SiteFile) -> CheckResult:
 
 async def route(agent: CheckedAgent) -> list[CheckResult]:
     """Checks the steps from the silo to the hub, as far as they work. Raises ApiError for the silo's own cluster."""
+    async with open_route(agent) as (results, hub_credentials):
+        return results if failed(results) else results + await _check_at_hub(agent, hub_credentials)
+
+
+@contextlib.asynccontextmanager
+async def open_route(agent: CheckedAgent) -> AsyncIterator[tuple[list[CheckResult], HubCredentials]]:
+    """Yields the checked steps to the hub, and the agent's credentials, which work unless a step has failed."""
     password_guard.install(agent.store.proxy_notes())
     async with contextlib.AsyncExitStack() as stack:
         hub_credentials = stack.enter_context(contextlib.closing(HubCredentials(agent.given_file)))
@@ -92,10 +99,9 @@ async def route(agent: CheckedAgent) -> list[CheckResult]:
         if failed(results):
             if agent.has_run and entrance is not None:
                 results.append(("the agent", NOT_REACHED))
-            return results
-        if entrance is not None:
+        elif entrance is not None:
             hub_credentials.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, lambda: entrance))
-        return results + await _check_at_hub(agent, hub_credentials)
+        yield results, hub_credentials
 
 
 async def is_out_of_reach(agent: CheckedAgent) -> bool:

@@ -24,6 +24,7 @@ from umbel_operator.cli.at_silo import (
     agent_join,
     agent_outlet,
     agent_privacy,
+    agent_prune,
     agent_results,
     agent_series,
     agent_service,
@@ -50,6 +51,7 @@ for command in (
     agent_try.try_command,
     agent_files.files,
     agent_diff.diff_command,
+    agent_prune.prune_command,
 ):
     agent.add_command(command)
 

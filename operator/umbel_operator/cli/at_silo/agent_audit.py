@@ -151,6 +151,9 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
         case entries.SNAPSHOT:
             return f"{entry['rows']:,} rows of {entry['dataset']}, taken at {entry['taken_at']}; {entry['digest']}"
+        case entries.PRUNED:
+            what = f"image {entry['image']}" if "image" in entry else f"state of job {entry['uid'][:8]}"
+            return f"{what}, by {entry['by']}"
         case entries.GONE:
             return str(entry.get("detail", ""))
         case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:

@@ -146,7 +146,7 @@ def _place_in_cluster(
 
 async def _check_installed(silo: kube.Kube, agent: check.CheckedAgent) -> int:
     """Checks the agents that the chart has installed. Returns the exit code."""
-    installed = await _installed(silo, agent)
+    installed = await find_installed_agents(silo, agent)
     code = await _check(installed[0], installed)
     click.echo("connections were tried from this machine; `helm test` tries them from a pod", err=True)
     return code
@@ -190,7 +190,7 @@ async def _check(silo: check.CheckedAgent, agents: list[check.CheckedAgent]) -> 
     return max(codes)
 
 
-async def _installed(silo: kube.Kube, placed: check.CheckedAgent) -> list[check.CheckedAgent]:
+async def find_installed_agents(silo: kube.Kube, placed: check.CheckedAgent) -> list[check.CheckedAgent]:
     """Returns the agents that the chart has installed in the namespace. Raises CliError or ApiError."""
     agents = []
     for deployment in await silo.list(kube.DEPLOYMENT, placed.namespace, selector=AGENTS):

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import click
 
@@ -24,12 +24,14 @@ from umbel.report.energy.settings import Energy
 from umbel.report.energy.settings import read as read_energy
 from umbel.report.page import render
 from umbel_operator import names, volume_reader
+from umbel_operator.cli.job_marks import find_caller, mark_as_fetched, mark_volume_as_fetched
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.output import is_special
+from umbel_operator.cli.prune_options import DRY_RUN, OLDER_THAN, YES, confirm_removal, describe_action, has_terminal
 from umbel_operator.cli.results import job_report, job_results, volumes
+from umbel_operator.cli.results.pruning import PlannedVolume, PruneScope, has_ended, is_continuing, plan_pruning
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true
-from umbel_operator.hub.planning import earlier_job
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
 from umbel_operator.volume_reader import LOOK_SECONDS
 
@@ -37,13 +39,16 @@ T = TypeVar("T")
 REMOVE_SECONDS = 5.0
 USUAL_RELEASE_SECONDS = 5.0  # a shorter wait is not worth a line
 RELEASE_SECONDS = 120.0  # a server that stays longer, for an offline silo, is read while it runs
+HEADER = ["NAMESPACE", "JOB", "UID", "ROUND", "FINISHED", "DIGEST", "VOLUME", "CREATED"]
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
 UID = click.option("--uid", help="Prefix of the job's uid, if several jobs had that name.")
 
 
-def _job_name(_: click.Context, __: click.Parameter, given: str) -> str:
+def _job_name(_: click.Context, __: click.Parameter, given: str | None) -> str | None:
     """Also accepts the kind before the name, as `kubectl create -o name` prints it."""
+    if given is None:
+        return None
     name = re.sub(r"(?i)^(fj|federatedjobs?)(\.[a-z0-9.]+)?/", "", given)
     if not re.fullmatch(LABEL, name):
         local = "a local run has its log and its report in its folder"
@@ -88,9 +93,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
         return await volumes.find(kube, None if all_namespaces else namespace or kube.access.namespace)
 
     found = with_hub(kubeconfig, context, work)
-    head = ["NAMESPACE", "JOB", "UID", "ROUND", "FINISHED", "DIGEST", "VOLUME", "CREATED"]
-    rows = [_row(volume) for volume in found]
-    show([head, *rows])
+    show([HEADER, *map(_row, found)])
 
 
 @model.command("report")
@@ -209,6 +212,13 @@ def get(
 
     async def work(kube: Kube) -> str:
         found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
+        live = await job_of(kube, found)  # before the copy, which is final only if the job had ended by then
+        message = await copy(kube, found)
+        if not best:
+            await _record_fetch(kube, found, live)
+        return message
+
+    async def copy(kube: Kube, found: volumes.ModelVolume) -> str:
         if job_results.has_results(found) and not best:
             results = await job_results.read(kube, found, image or found.image)
             folder = output or Path(job)
@@ -218,6 +228,17 @@ def get(
         return f"{out}: round {number}, {digest}" + ("" if found.has_final_model else "; the job is not Complete")
 
     click.echo(with_hub(kubeconfig, context, work), err=is_special(out))
+
+
+async def _record_fetch(kube: Kube, volume: volumes.ModelVolume, job: Object | None) -> None:
+    """Marks a final model as fetched, where the user may. The copy has succeeded, so an error is only a warning."""
+    try:
+        if job is None:
+            await mark_volume_as_fetched(kube, volume.name, volume.namespace, volume.uid)
+        elif has_ended(job):
+            await mark_as_fetched(kube, job)
+    except ApiError as error:
+        click.echo(f"warning: {volume.job} was not marked as fetched: {error}", err=True)
 
 
 @click.command("logs")
@@ -295,12 +316,20 @@ def _conditions(job: Object | None) -> list[Object]:
 @KUBECONFIG
 @CONTEXT
 def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None, context: str | None) -> None:
-    """Delete the model volume of JOB. This cannot be undone."""
+    """Delete the model volume of JOB. This cannot be undone.
+
+    If several jobs had that name, it asks which one you mean. Without a terminal, it takes the job that exists now.
+    """
+    if uid is None and has_terminal():
+        matches = with_hub(
+            kubeconfig, context, lambda kube: volumes.find(kube, namespace or kube.access.namespace, job)
+        )
+        uid = _ask_which_volume(matches)
 
     async def work(kube: Kube) -> str:
         found = await volume_of(kube, namespace or kube.access.namespace, job, uid)
         live = await job_of(kube, found)
-        if live is not None and not _has_ended(live):
+        if live is not None and not has_ended(live):
             raise CliError(f"{job}: has not ended; delete it first, or wait")
         for other in await _unless_forbidden(kube.list(FEDERATED_JOB, found.namespace)):
             if _still_needs(other, found):
@@ -311,15 +340,93 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
     click.echo(with_hub(kubeconfig, context, work))
 
 
+def _ask_which_volume(found: list[volumes.ModelVolume]) -> str | None:
+    """Lets the user choose if there are several volumes, and returns the prefix of its job's uid."""
+    if len(found) < 2:
+        return None
+    show([HEADER, *map(_row, found)])
+    choices = click.Choice([volume.uid[:8] for volume in found])
+    return str(click.prompt("UID of the volume to remove", type=choices, show_choices=False, err=True))
+
+
 def _still_needs(job: Object, volume: volumes.ModelVolume) -> bool:
-    status = job.get("status") or {}
-    earlier = earlier_job.recorded(job)
-    continues = earlier["uid"] == volume.uid if earlier else (job.get("spec") or {}).get("continueFrom") == volume.job
-    return continues and not _has_ended(job) and not (status.get("round") or {}).get("number")
+    return is_continuing(job, volume) and not ((job.get("status") or {}).get("round") or {}).get("number")
 
 
-def _has_ended(job: Object) -> bool:
-    return any(is_true(_conditions(job), end) for end in ("Complete", "Failed"))
+@model.command("prune")
+@click.argument("job", required=False, callback=_job_name)
+@click.option("--all-users", is_flag=True, help="Also remove the volumes of jobs that you did not submit.")
+@click.option("--include-newest", is_flag=True, help="Also remove the newest model of each job name.")
+@click.option("--include-unfetched", is_flag=True, help="Also remove models that nobody has fetched.")
+@click.option(
+    "--include-unknown",
+    is_flag=True,
+    help="Also remove volumes of jobs deleted before Umbel 0.9, which may be anybody's and may not have been fetched.",
+)
+@OLDER_THAN
+@DRY_RUN
+@YES
+@NAMESPACE
+@KUBECONFIG
+@CONTEXT
+def prune(
+    job: str | None,
+    dry_run: bool,
+    yes: bool,
+    namespace: str | None,
+    kubeconfig: Path | None,
+    context: str | None,
+    **scope: Any,
+) -> None:
+    """Remove the model volumes of your deleted jobs, or only of those named JOB.
+
+    It lists the volumes, and asks before it removes any. It keeps the newest model of each name, models that nobody has
+    fetched, and volumes that an unfinished job continues from.
+    """
+
+    async def plan(kube: Kube) -> list[PlannedVolume]:
+        return await _plan_pruning(kube, namespace or kube.access.namespace, job, PruneScope(**scope))
+
+    listed = with_hub(kubeconfig, context, plan)
+    if listed:
+        show([["VOLUME", "SUBMITTER", "DELETED", "SIZE", "ACTION"], *map(_prune_row, listed)])
+    sizes = {volume.name: volume.size for volume, keep_reason in listed if not keep_reason}
+    if not confirm_removal(len(sizes), _in_gibibytes(sum(sizes.values())), dry_run=dry_run, yes=yes):
+        return
+
+    async def remove(kube: Kube) -> None:
+        # The answer may have taken long, so each volume has to qualify again.
+        current = {volume.name: volume for volume, keep_reason in await plan(kube) if not keep_reason}
+        for name in sizes:
+            if name in current:
+                click.echo(f"{name}: {await _remove(kube, current[name])}")
+            else:
+                click.echo(f"{name}: skipped, because it changed after the list was shown")
+
+    with_hub(kubeconfig, context, remove)
+
+
+async def _plan_pruning(kube: Kube, namespace: str, job: str | None, scope: PruneScope) -> list[PlannedVolume]:
+    found = await volumes.find(kube, namespace, job)
+    if job and not found:
+        click.echo(f"{job}: no model volume in namespace {namespace}; `umbel model list -A` lists all", err=True)
+    try:
+        jobs = await kube.list(FEDERATED_JOB, namespace)
+    except ApiError as error:
+        fault = f"nothing was removed, because the jobs of namespace {namespace} cannot be listed ({error})"
+        raise CliError(f"{fault}; check that you have the role umbel-job-author there, and try again") from None
+    return plan_pruning(found, jobs, scope, caller=await find_caller(kube), now=kube.now())
+
+
+def _prune_row(planned: PlannedVolume) -> list[str]:
+    volume = planned.volume
+    submitter = "".join(filter(str.isprintable, volume.submitter))
+    action = describe_action(planned.keep_reason)
+    return [volume.name, submitter or "unknown", volume.deleted or "unknown", _in_gibibytes(volume.size), action]
+
+
+def _in_gibibytes(size: int) -> str:
+    return f"{round(size / 2**30, 2):,g}Gi"
 
 
 async def _unless_forbidden(listing: Awaitable[list[T]]) -> list[T]:
@@ -352,7 +459,7 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
     found = [volume for volume in every if volume.uid.startswith(wanted)]
     if not found and live is not None:
         others = f"; those of earlier jobs of that name: {_listed(every)}, with --uid" if every else ""
-        raise CliError(f"{job}: has no model volume{'' if _has_ended(live) else ' yet'}{others}")
+        raise CliError(f"{job}: has no model volume{'' if has_ended(live) else ' yet'}{others}")
     if not found and every:
         raise CliError(f"{job}: no volume has the uid {uid}; there are {_listed(every)}")
     if not found:

@@ -16,7 +16,7 @@ from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.record import build_record, parse_history
-from umbel_operator import names, volume_reader
+from umbel_operator import names, quantity, volume_reader
 from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.kube import POD, PVC, Kube
 from umbel_operator.volume_reader import ROOT, SharedReader, VolumeClaim
@@ -95,7 +95,10 @@ class ModelVolume:
     ``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the final
     model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none. ``pod``: as in
     `VolumeClaim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's spec.rounds.total; 0
-    if it is not known. ``reader``: see `with_one_pod`.
+    if it is not known. ``reader``: see `with_one_pod`. ``size``: in bytes.
+
+    ``deleted``: when the job was deleted. Without it, as after a deletion under Umbel 0.8.0, ``submitter``,
+    ``fetched`` and ``untrained`` are unknown.
     """
 
     name: str
@@ -114,6 +117,15 @@ class ModelVolume:
     created: str = ""
     removing: bool = False
     reader: SharedReader | None = None
+    size: int = 0
+    deleted: str = ""
+    submitter: str = ""
+    fetched: bool = False
+    untrained: bool = False
+
+    @property
+    def may_have_model(self) -> bool:
+        return self.has_final_model or bool(self.failure.get("round")) or not self.untrained
 
     @property
     def has_final_model(self) -> bool:
@@ -148,6 +160,11 @@ def _volume(item: dict[str, Any]) -> ModelVolume:
         total=int(notes.get(names.TOTAL) or 0),
         created=meta.get("creationTimestamp", ""),
         removing="deletionTimestamp" in meta,
+        size=quantity.claim_bytes(item),
+        deleted=notes.get(names.DELETED, ""),
+        submitter=notes.get(names.SUBMITTER, ""),
+        fetched=notes.get(names.FETCHED) == labels.get(names.JOB_UID, ""),
+        untrained=notes.get(names.UNTRAINED) == "true",
     )
 
 

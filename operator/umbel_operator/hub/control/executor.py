@@ -20,6 +20,7 @@ from umbel_operator.digest import AppliedDigest, digest, stored
 from umbel_operator.hub.admin import Admin
 from umbel_operator.hub.control.created_fields import count_as_applied
 from umbel_operator.hub.observed import Key, Object, ServerInstructions, WriteFailure, key
+from umbel_operator.hub.planning.deleted_job import volume_annotations
 from umbel_operator.hub.planning.ownership import belongs, occupant
 from umbel_operator.hub.planning.plan import Apply, Delete, InstructServer, JobPlan, Orphan, RecordEvent, SetStatus
 from umbel_operator.kube import FEDERATED_CLIENT, KINDS, PVC, SERVICE, ApiError, Kube
@@ -226,7 +227,6 @@ class PlanExecutor:
         """Deletes what the API server's garbage collector leaves of a deleted job: the FederatedClients, which are in
         other namespaces, and the model volume, if it is not retained. Raises ApiError, but not for a single
         FederatedClient: `orphans` tries those again."""
-        meta = obj["metadata"]
         for client in clients:
             inner = client["metadata"]
             try:
@@ -235,8 +235,24 @@ class PlanExecutor:
                 if error.status in NOT_ABOUT_THE_OBJECT:
                     raise
                 logs.warning("a FederatedClient was not deleted", client=inner["name"], error=str(error))
-        if not (obj["spec"].get("model") or {}).get("retain", True):
-            volume = names.model_volume(meta["name"], names.job_uid(obj))
-            found = await self._kube.get(PVC, volume, meta["namespace"])
-            if found is not None and belongs(found, names.job_uid(obj)):
-                await self._kube.delete(PVC, volume, meta["namespace"], uid=found["metadata"]["uid"])
+        await self._release_volume(obj)
+
+    async def _release_volume(self, job: Object) -> None:
+        """Deletes the model volume of a deleted job, or annotates it if it is retained."""
+        namespace = job["metadata"]["namespace"]
+        name = names.model_volume(job["metadata"]["name"], names.job_uid(job))
+        volume = await self._kube.get(PVC, name, namespace)
+        if volume is None or not belongs(volume, names.job_uid(job)):
+            return
+        uid = volume["metadata"]["uid"]
+        if not (job["spec"].get("model") or {}).get("retain", True):
+            await self._kube.delete(PVC, name, namespace, uid=uid)
+            return
+        changes = {"uid": uid, "annotations": volume_annotations(job, time.time())}
+        try:
+            await self._kube.patch(PVC, name, namespace, {"metadata": changes})
+        except ApiError as error:
+            if error.status not in (400, 403, 422):
+                raise
+            # An admission policy must not block the job's deletion. `umbel model prune` keeps such a volume.
+            logs.warning("the volume of a deleted job was not annotated", name=name, error=str(error))

@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from umbel.errors import UmbelError
 from umbel_operator.agent.backends.container import command_line, remedies
@@ -125,6 +125,27 @@ def list_images(program: str) -> list[str]:
         return []
     names = _call(program, "images", "--digests", "--format={{.Repository}}@{{.Digest}} {{.Repository}}:{{.Tag}}")
     return [name for name in names.split() if "<none>" not in name and not name.endswith(("@", ":"))]
+
+
+class StoredImage(NamedTuple):
+    """An image in the store of podman or Docker. ``size`` is in bytes, and includes layers that it shares."""
+
+    size: int
+    has_containers: bool
+
+
+def inspect_image(program: str, image: str) -> StoredImage | None:
+    """Returns None if the engine does not have the image. Raises EngineError."""
+    fields = _call(program, "image", "inspect", "--format={{.Id}} {{.Size}}", "--", image, check=False).split()
+    if not fields:
+        return None
+    containers = _call(program, "ps", "--all", "--quiet", f"--filter=ancestor={fields[0]}")
+    return StoredImage(int(fields[1]), bool(containers.strip()))
+
+
+def remove_image(program: str, image: str) -> None:
+    """Removes this name of an image, and the image unless it has another name. Raises EngineError."""
+    _call(program, "rmi", "--", image)
 
 
 def runs_container(program: str, folder: Path, command_pid: int) -> bool:

@@ -43,6 +43,7 @@ from umbel_operator.agent.confinement.probe_report import MAX_BYTES, ProbeReport
 from umbel_operator.agent.confinement.probe_result import ProbeResult, forget_result, state_directory_of
 from umbel_operator.agent.settings.engines import opens_network
 from umbel_operator.agent.storage.directory import STATE, write
+from umbel_operator.agent.storage.pulled_images import PulledImage
 
 SOCKET = "container.sock"
 SOCKET_INSIDE = "/run/umbel/runner.sock"
@@ -179,6 +180,15 @@ class Runner:
                 raise NotPulled(remedies.explain(f"{fault} or run", child.last_errors, remedies.FOR_A_PULL))
             remedy = f"{remedies.FOR_A_PULL}. {remedies.FOR_A_LOADED_IMAGE}"
             raise NotPulled(remedies.explain(fault, child.last_errors, remedy))
+        if abilities.kind != "apptainer":
+            self._record_pull()
+
+    def _record_pull(self) -> None:
+        """Lets `umbel agent prune` remove the image. A trial under sudo may use another store, and is not recorded."""
+        with contextlib.suppress(OSError):  # the job can run without the record
+            if self._state_dir is not None and self._state_dir.stat().st_uid == os.geteuid():
+                pulled = PulledImage(program=self._spec.program, image=self._spec.image, time=time.time())
+                pulled.record(self._state_dir)
 
     def _wait_for_gpus(self) -> Gpus:
         requested = command_line.requested_gpus(self._spec)

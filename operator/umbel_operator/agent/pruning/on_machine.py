@@ -1,0 +1,122 @@
+"""Finds the folders and images that deleted jobs have left on a machine or a Slurm cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.backends.container import engine
+from umbel_operator.agent.pruning.hub_usage import HubUsage
+from umbel_operator.agent.pruning.leftovers import Leftover, describe_state, job_exists, reason_to_keep_state
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.storage import directory
+from umbel_operator.agent.storage.directory import BEGUN, OWNER, PRUNED, STATE, StateDirectory
+from umbel_operator.agent.storage.pulled_images import PulledImage, read_pulled_images
+
+# The files in a client's state that limit what its job may learn: budget counts, the unmasking journal, the blur
+# secret, and the questions that were answered.
+PRIVACY_FILES = (
+    "budget.json",
+    "participations.json",
+    "sent-evaluation.json",
+    "sums.jsonl",
+    "blur-secret",
+    "questions.jsonl",
+)
+
+
+def find_folders(
+    state: StateDirectory, hubs: Sequence[HubUsage], deleted_at: Mapping[str, float]
+) -> Iterator[Leftover]:
+    """Yields the state of the jobs that the hub does not have. Raises OSError."""
+    for content in state.all() if (state.path / "clients").exists() else ():
+        if content.fault is not None:
+            raise content.fault
+        folder, owner = content.folder, content.owner
+        if job_exists(owner, hubs) or (folder / PRUNED).exists():
+            continue
+        yield Leftover(
+            name=describe_state(owner),
+            size=sum(map(_count_bytes, _removable_paths(folder))),
+            since=deleted_at.get(owner.job_uid, (folder / OWNER).stat().st_mtime),
+            keep_reason=reason_to_keep_state(owner, hubs),
+            entry=entries.state_pruned(owner),
+            remove=partial(asyncio.to_thread, _prune_folder, folder),
+        )
+
+
+def _removable_paths(folder: Path) -> list[Path]:
+    paths = []
+    for path in folder.iterdir():
+        if path.name == STATE and _is_folder(path):
+            paths += (inner for inner in path.iterdir() if inner.name not in PRIVACY_FILES)
+        elif path.name not in (OWNER, BEGUN):
+            paths.append(path)
+    return paths
+
+
+def _is_folder(path: Path) -> bool:
+    """A link does not count, because the job's code may have pointed it at the silo's data."""
+    return not path.is_symlink() and path.is_dir()
+
+
+def _count_bytes(path: Path) -> int:
+    try:
+        if not _is_folder(path):
+            return path.lstat().st_size
+        return sum(Path(parent, name).lstat().st_size for parent, _, names in os.walk(path) for name in names)
+    except (PermissionError, FileNotFoundError):  # the job's code has protected it, or its client is still ending
+        return 0
+
+
+def _prune_folder(folder: Path) -> None:
+    """Removes everything but the `PRIVACY_FILES`, and the folder itself if it has none."""
+    directory.make_removable(folder)
+    for path in _removable_paths(folder):
+        if _is_folder(path):
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+    if any((folder / STATE).glob("*")):
+        directory.write(folder / PRUNED, "")
+    else:
+        directory.remove_all(folder)
+
+
+def find_images(state: StateDirectory, site: SiteFile, hubs: Sequence[HubUsage]) -> Iterator[Leftover]:
+    """Yields the images that the agent has pulled with the site's engine. Raises OSError or EngineError."""
+    if site.container is None:
+        return
+    program = site.container.program
+    pulled_images = read_pulled_images(state.path, program)
+    if pulled_images:
+        engine.ask_abilities(program)  # a broken engine must not look like one without images
+    needed = {image: f"job {job} uses it" for hub in hubs for image, job in hub.images.items()}
+    needed |= dict.fromkeys(site.container.images.values(), "the site file names it")
+    for pulled in pulled_images:
+        stored = engine.inspect_image(program, pulled.image)
+        if stored is None:
+            continue
+        keep_reason = needed.get(pulled.image, "")
+        if not keep_reason and stored.has_containers:
+            keep_reason = "a container uses it"
+        elif not keep_reason and state.running_trials():
+            keep_reason = "a trial is running"
+        yield Leftover(
+            name=f"image {pulled.image}",
+            size=stored.size,
+            since=pulled.time,
+            keep_reason=keep_reason,
+            entry=entries.image_pruned(pulled.image, pulled.time),
+            remove=partial(asyncio.to_thread, _remove_image, pulled, state.path),
+        )
+
+
+def _remove_image(pulled: PulledImage, state_dir: Path) -> None:
+    engine.remove_image(pulled.program, pulled.image)
+    pulled.forget(state_dir)

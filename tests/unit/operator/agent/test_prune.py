@@ -1,0 +1,190 @@
+"""What `umbel agent prune` removes. The hub and the engine are mocked; tests/api/test_prune.py has real ones."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import click
+import pytest
+from unit.operator.agent.asking import AskingSilo
+from unit.operator.agent.at_work import until
+from unit.operator.agent.silo import client, site_file
+from unit.operator.api_fake import Api
+
+from umbel.client.privacy.masked_tasks import BLUR_FILE
+from umbel.errors import CliError
+from umbel.privacy import participation_count, sent_evaluation, stored_budget
+from umbel_operator import kube, names
+from umbel_operator.agent.backends.container import engine
+from umbel_operator.agent.join.credentials import HubCredentials
+from umbel_operator.agent.pruning.hub_usage import HubUsage
+from umbel_operator.agent.pruning.in_cluster import find_volumes
+from umbel_operator.agent.pruning.leftovers import deletion_times
+from umbel_operator.agent.pruning.on_machine import find_images
+from umbel_operator.agent.storage.directory import StateDirectory
+from umbel_operator.agent.storage.in_namespace import NamespaceStorage
+from umbel_operator.agent.storage.pulled_images import PulledImage
+from umbel_operator.agent.values.client_records import Owner
+from umbel_operator.cli import prune_options
+from umbel_operator.kube.kubeconfig import Access
+
+
+@pytest.fixture
+def silo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AskingSilo:
+    made = AskingSilo(tmp_path)
+    made.state.mkdir()
+    (made.state / "hub-file").write_text(str(tmp_path / "hub.kubeconfig"))
+    access = Access("https://hub.example.org", token=None, namespace="umbel-silo-hospital-a")
+    monkeypatch.setattr(HubCredentials, "read", lambda _: access)
+    monkeypatch.setattr(HubCredentials, "client", lambda _: AsyncMock(list=made.hub.list))
+    return made
+
+
+def leave_state(silo: AskingSilo, job: str, *, retained: bool = True) -> Path:
+    """Writes the folder of a job, and returns the path of its model."""
+    owner = Owner(f"{job}-x", job, "default", f"uid-{job}", retained)
+    folder = silo.state / "clients" / owner.folder
+    (folder / "state/checkpoints").mkdir(parents=True)
+    (folder / "owner.json").write_text(owner.text())
+    (folder / "state/model.safetensors").write_bytes(bytes(3000))
+    return folder / "state/model.safetensors"
+
+
+async def test_it_removes_only_state_that_no_job_needs(silo: AskingSilo) -> None:
+    models = {job: leave_state(silo, job, retained=job != "ending") for job in ("old", "live", "base", "ending")}
+    silo.submit("live", continues={"name": "base", "uid": "uid-base"})
+    output = await silo.command("prune", "--yes")
+    assert [job for job, model in models.items() if not model.exists()] == ["old"]
+    assert not models["old"].parents[1].exists()
+    assert "keep: job live continues from it" in output
+    assert "3 kB" in output
+    assert "state of job uid-old, by " in await silo.command("audit", "--job=old")
+
+
+async def test_privacy_records_and_linked_data_stay(silo: AskingSilo, tmp_path: Path) -> None:
+    state = leave_state(silo, "old").parent
+    records = {stored_budget.FILE, participation_count.FILE, sent_evaluation.FILE, "sums.jsonl", BLUR_FILE}
+    others = ("privacy/grants.json", "privacy/shared-trials.json", "approvals/answers.json", "alone/old")
+    kept = [tmp_path / "data/rows.csv", *(state / name for name in records), *(silo.state / name for name in others)]
+    for path in kept:
+        path.parent.mkdir(exist_ok=True)
+        path.write_text("{}")
+    (state / "data").symlink_to(tmp_path / "data")
+    (state / "checkpoints/1").touch()
+    (state / "checkpoints").chmod(0o500)
+    await silo.command("prune", "--yes")
+    assert {path.name for path in state.iterdir()} == records
+    assert {path.read_text() for path in kept} == {"{}"}
+    assert await silo.command("prune") == "nothing to remove\n"
+    with pytest.raises(CliError, match="no state of this job"):
+        await silo.command("logs", "old")
+
+
+async def test_a_running_agent_refuses_a_pruned_job_that_comes_back(silo: AskingSilo) -> None:
+    async with silo.running():
+        silo.submit("a")
+        await silo.asks_about("a")
+        await silo.command("approve", "a")
+        await silo.reaches("a", "PolicyAllows")
+        silo.hub.remove("a-x")
+        await until(lambda: "gone" in silo.events("a"))
+        assert "removed" in await silo.command("prune", "--yes")
+        silo.submit("a")
+        assert await silo.decided("a") == ["StateLost"]
+        silo.submit("more", continues={"name": "a", "uid": "uid-a"})
+        silo.submit("a", uid="next")
+        assert await silo.decided("more", "a") == ["StateLost", "ApprovalOutdated"]
+
+
+async def test_nothing_is_removed_without_consent_or_without_the_hub(silo: AskingSilo) -> None:
+    model = leave_state(silo, "old")
+    assert "would remove 1" in await silo.command("prune", "--dry-run", "--yes")
+    assert "newer than --older-than" in await silo.command("prune", "--older-than=1d", "--yes")
+    with pytest.raises(CliError, match="add --yes"):
+        await silo.command("prune")
+    silo.hub.fault = kube.ApiError(0, "Unreachable", "refused")
+    with pytest.raises(CliError, match="the hub could not be asked"):
+        await silo.command("prune", "--yes")
+    silo.file.write_text(silo.file.read_text().replace("hospital-a", "hospital-b"))
+    with pytest.raises(CliError, match="not for silo hospital-b"):
+        await silo.command("prune", "--yes")
+    assert (model.exists(), silo.events("old")) == (True, [])
+
+
+async def test_nothing_is_removed_that_cannot_be_recorded(silo: AskingSilo) -> None:
+    leave_state(silo, "first")
+    await silo.command("prune", "--yes")
+    (part,) = silo.state.glob("audit/*.jsonl")
+    part.write_text(part.read_text().replace("first", "other"))
+    model = leave_state(silo, "old")
+    with pytest.raises(CliError, match="is damaged"):
+        await silo.command("prune", "--yes")
+    assert model.exists()
+
+
+async def test_changes_during_the_question_remove_nothing_more(
+    silo: AskingSilo, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    models = [leave_state(silo, "old")]
+
+    def answer_late(*_: Any, **__: Any) -> bool:
+        silo.submit("old")
+        models.append(leave_state(silo, "unlisted"))
+        return True
+
+    monkeypatch.setattr(prune_options, "has_terminal", lambda: True)
+    monkeypatch.setattr(click, "confirm", answer_late)
+    assert "skipped 1" in await silo.command("prune")
+    assert [model.exists() for model in models] == [True, True]
+
+
+async def test_an_interrupted_prune_can_be_repeated(silo: AskingSilo, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = leave_state(silo, "old").parents[1]
+    remove_tree = shutil.rmtree
+
+    def fail_in_state(path: Path, **options: Any) -> None:
+        if Path(path).is_relative_to(folder):
+            raise OSError("Input/output error")
+        remove_tree(path, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "rmtree", fail_in_state)
+        with pytest.raises(CliError, match="was not removed"):
+            await silo.command("prune", "--yes")
+    await silo.command("prune", "--yes")
+    assert (folder.exists(), silo.events("old")) == (False, ["pruned"])
+
+
+def test_a_job_ages_from_its_deletion_or_replacement() -> None:
+    events = [{"audit": "allowed", "uid": "first"}, {"audit": "refused", "uid": "second"}, {"audit": "gone"}]
+    recorded = [{**event, "name": "a-x", "time": f"1970-01-01T00:0{n}:00Z"} for n, event in enumerate(events)]
+    assert deletion_times(recorded) == {"first": 60, "second": 120}
+
+
+async def test_only_unused_volumes_of_this_silo_and_hub_are_removable() -> None:
+    api: Any = Api()
+    differences = {"other-hub": {"umbel.dev/hub": "second"}, "other-silo": {names.SILO: "hospital-b"}}
+    for uid in ("old", "live", "base", "mounted", "ending", *differences):
+        labels = client(uid=uid).labels | {"umbel.dev/hub": "first"} | differences.get(uid, {})
+        labels |= {} if uid == "ending" else {names.RETAINED: "true"}
+        api.put(kube.PVC.kind, uid, "clients", labels=labels, meta={"creationTimestamp": "2027-01-01T00:00:00Z"})
+    api.put(kube.PVC.kind, "dataset", "clients")
+    api.put("Pod", "reader", "clients", spec={"volumes": [{"persistentVolumeClaim": {"claimName": "mounted"}}]})
+    hub = HubUsage(label="first", jobs={"live"}, continued={"base": "digits"}, images={})
+    found = await find_volumes(NamespaceStorage(api, "clients", site_file()), [hub], {})
+    assert [item.entry["uid"] for item in found if not item.keep_reason] == ["old"]
+
+
+def test_only_unused_images_of_this_engine_are_removable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stored = {name: engine.StoredImage(1, name == "running") for name in ("old", "live", "running", "of-docker", "own")}
+    monkeypatch.setattr(engine, "ask_abilities", Mock())
+    monkeypatch.setattr(engine, "inspect_image", lambda _, image: stored.get(image))
+    for image in ("old", "live", "running", "of-docker", "removed-by-hand"):
+        PulledImage(program="docker" if image == "of-docker" else "podman", image=image, time=0).record(tmp_path)
+    site = site_file(datasets={}, process={"container": {"program": "podman"}})
+    hub = HubUsage(label="", jobs=set(), continued={}, images={"live": "digits"})
+    found = find_images(StateDirectory(tmp_path), site, [hub])
+    assert [item.name for item in found if not item.keep_reason] == ["image old"]

@@ -1,0 +1,183 @@
+"""Which volumes `umbel model prune` and `remove` delete. The API server is in memory; tests/api has a real one."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import AsyncMock
+
+import click
+import pytest
+from click.testing import CliRunner
+from commands import umbel
+
+from umbel_operator import names
+from umbel_operator.cli import prune_options
+from umbel_operator.cli.results import model, volumes
+from umbel_operator.conditions import seconds
+from umbel_operator.hub.control.executor import PlanExecutor
+from umbel_operator.kube import ApiError, Object
+
+from .api_fake import Api
+
+CLAIM = "PersistentVolumeClaim"
+EVERYTHING = ["--all-users", "--include-newest", "--include-unfetched", "--include-unknown"]
+
+
+class Hub(Api):
+    """A hub at which the caller is ada, on 20 January."""
+
+    def now(self) -> float:
+        return seconds("2027-01-20T00:00:00Z")
+
+    async def request(self, *_: Any, **__: Any) -> Object:
+        return {"status": {"userInfo": {"username": "ada"}}}
+
+    def add_job(
+        self, day: int, state: str = "Complete", *, by: str = "ada", fetched: bool = True, rounds: int = 3
+    ) -> Object:
+        """Adds the job "study" with its volume. The day of January is also its uid."""
+        uid, time = f"{day:02}", f"2027-01-{day:02}T00:00:00Z"
+        self.put(
+            CLAIM,
+            f"study-model-{uid}",
+            "default",
+            labels={names.COMPONENT: "model", names.JOB: "study", names.JOB_UID: uid, names.MANAGED_BY: "umbel"},
+            meta={"creationTimestamp": time, "annotations": {names.FINISHED: time} if state == "Complete" else {}},
+            spec={"resources": {"requests": {"storage": "10Gi"}}},
+        )
+        condition = {"type": "Admitted", "status": "False"} if state == "Waiting" else {"type": state, "status": "True"}
+        # An unfetched job has the mark of the job from which its manifest was copied.
+        annotations = {names.SUBMITTER: by, names.FETCHED: uid if fetched else "another"}
+        status = {"conditions": [condition], "round": {"number": rounds}}
+        return self.put(
+            "FederatedJob", "study", "default", meta={"uid": uid, "annotations": annotations}, spec={}, status=status
+        )
+
+    def delete_job(self) -> None:
+        """Deletes the job on the day of its creation, and lets the operator clean up."""
+        job = self.one("FederatedJob", "study")
+        job["metadata"]["deletionTimestamp"] = f"2027-01-{job['metadata']['uid']}T12:00:00Z"
+        asyncio.run(PlanExecutor(self, None).remove(job, []))  # type: ignore[arg-type]
+        self.gone("FederatedJob", "study")
+
+    def add_deleted(self, day: int, state: str = "Complete", **details: Any) -> None:
+        self.add_job(day, state, **details)
+        self.delete_job()
+
+    def days(self) -> list[int]:
+        return sorted(int(name[-2:]) for name in self.names(CLAIM))
+
+
+@pytest.fixture
+def hub(monkeypatch: pytest.MonkeyPatch) -> Hub:
+    """Has two complete, fetched and deleted jobs of ada."""
+    made = Hub()
+    monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(made)))
+    made.add_deleted(1)
+    made.add_deleted(9)
+    return made
+
+
+def prune(*options: str, fails: bool = False) -> str:
+    return umbel("model", "prune", "-n", "default", *options, fails=fails)
+
+
+@pytest.mark.parametrize(
+    ("options", "left"),
+    [
+        ([], [2, 3, 4, 6, 9]),
+        (["--all-users"], [3, 4, 6, 9]),
+        (["--include-unfetched"], [2, 4, 9]),
+        (["--include-unknown"], [2, 3, 6, 9]),
+        (["--include-newest"], [2, 3, 4, 6]),
+        (["study", *EVERYTHING], []),
+        (["--older-than=15d", *EVERYTHING], [5, 6, 9]),
+        (["other", *EVERYTHING], [1, 2, 3, 4, 5, 6, 9]),
+        (["--dry-run"], [1, 2, 3, 4, 5, 6, 9]),
+    ],
+)
+def test_each_flag_lifts_one_protection(hub: Hub, options: list[str], left: list[int]) -> None:
+    hub.add_deleted(2, by="grace")
+    hub.add_deleted(3, fetched=False)
+    hub.add_job(4)
+    hub.gone("FederatedJob", "study")  # as under an earlier operator
+    hub.add_deleted(5, "Waiting", fetched=False, rounds=0)
+    hub.add_deleted(6, "Admitted", fetched=False, rounds=0)  # its server may have been ahead of the status
+    prune("--yes", *options)
+    assert hub.days() == left
+
+
+@pytest.mark.parametrize(("state", "left"), [("Complete", [11]), ("Failed", [9, 10, 11]), ("Admitted", [9, 10, 11])])
+def test_only_a_complete_job_displaces_a_complete_model(hub: Hub, state: str, left: list[int]) -> None:
+    hub.add_deleted(10, "Failed")
+    hub.add_job(11, state)
+    prune("--yes")
+    assert hub.days() == left
+
+
+def test_no_flag_removes_what_a_job_has_or_continues_from(hub: Hub) -> None:
+    hub.add_job(10)
+    hub.put("FederatedJob", "more", "default", status={"continues": {"name": "study", "uid": "01"}})
+    assert "keep: job more continues from it" in prune("--yes", *EVERYTHING)
+    assert hub.days() == [1, 10]
+
+
+def test_bad_input_removes_nothing(hub: Hub) -> None:
+    assert "add --yes to remove 1 of these (10Gi)" in prune(fails=True)
+    assert "like 30d" in prune("--yes", "--older-than=30", fails=True)
+    hub.absent.add("FederatedJob")
+    assert "nothing was removed" in prune("--yes", *EVERYTHING, fails=True)
+    assert hub.days() == [1, 9]
+
+
+@pytest.mark.parametrize(("answer", "left"), [("y\n", [9]), ("\n", [1, 9])])
+def test_it_asks_in_a_terminal(hub: Hub, monkeypatch: pytest.MonkeyPatch, answer: str, left: list[int]) -> None:
+    monkeypatch.setattr(prune_options, "has_terminal", lambda: True)
+    CliRunner().invoke(model.prune, ["-n", "default"], input=answer, catch_exceptions=False)
+    assert hub.days() == left
+
+
+def test_changes_during_the_question_remove_nothing_more(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    def answer_late(*_: Any, **__: Any) -> bool:
+        hub.add_deleted(10)
+        hub.put("FederatedJob", "study", "default", status={names.ORIGINAL_UID: "01"})  # restored from a backup
+        return True
+
+    monkeypatch.setattr(prune_options, "has_terminal", lambda: True)
+    monkeypatch.setattr(click, "confirm", answer_late)
+    assert "study-model-01: skipped" in prune()
+    assert hub.days() == [1, 9, 10]
+
+
+@pytest.mark.parametrize(
+    ("case", "left"), [("ended", []), ("deleted", []), ("running", [10]), ("best", [10]), ("fails", [10])]
+)
+def test_only_a_copy_of_the_last_model_counts_as_fetched(
+    hub: Hub, monkeypatch: pytest.MonkeyPatch, case: str, left: list[int]
+) -> None:
+    error = ApiError(0, "Unreachable", "") if case == "fails" else None
+    monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0"), side_effect=error))
+    hub.add_job(10, "Admitted" if case == "running" else "Complete", fetched=False)
+    if case == "deleted":
+        hub.delete_job()
+    done = CliRunner().invoke(model.get, ["study", "-n", "default", "--uid=10", *["--best"] * (case == "best")])
+    assert done.exception is error
+    if case != "deleted":
+        hub.delete_job()
+    prune("--yes", "--include-newest")
+    assert hub.days() == left
+
+
+def test_a_rejected_annotation_does_not_block_a_deletion(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hub, "patch", AsyncMock(side_effect=ApiError(403, "Forbidden", "by a policy")))
+    hub.add_deleted(2)
+    assert "keep: unknown (--include-unknown)" in prune("--yes")
+
+
+@pytest.mark.parametrize(("answer", "left"), [("01\n", [9, 10]), ("", [1, 9, 10])])
+def test_remove_asks_which_volume(hub: Hub, monkeypatch: pytest.MonkeyPatch, answer: str, left: list[int]) -> None:
+    hub.add_job(10)
+    monkeypatch.setattr(model, "has_terminal", lambda: True)
+    CliRunner().invoke(model.rm, ["study", "-n", "default"], input=answer)
+    assert hub.days() == left
