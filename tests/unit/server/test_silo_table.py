@@ -9,6 +9,7 @@ import pytest
 
 from umbel.common.failure import Failure
 from umbel.common.silo_rows import SiloRow, warnings
+from umbel.manifest.fields.prepare import Prepare
 from umbel.server.telemetry.silo_table import EVALUATION, QUESTION, RECOVERED, TRAINING, SiloTable
 
 from .things import SILOS, job
@@ -165,3 +166,21 @@ def test_silos_for_which_a_failed_job_did_not_wait_are_not_blamed(reason: str, b
     table = SiloTable(job(), {})
     table.joined(A, 1)
     assert bool(warnings(table.rows("Failed", reason))) == blamed
+
+
+def test_the_step_from_the_preparation_to_the_training_is_no_lost_connection() -> None:
+    prepared = job().model_copy(update={"spec": job().spec.model_copy(update={"prepare": Prepare(scaling=True)})})
+    preparation = SiloTable(prepared, {})
+    preparation.joined(A, 1)
+    preparation.left(A, 1)
+    assert preparation.rows("Gathering")[0].state == "Disconnected"
+    preparation.joined(A, 2)
+    preparation.finish_preparation()
+    preparation.left(A, 2)
+    assert preparation.rows("Gathering")[0].state == "Starting"
+
+    training = SiloTable(prepared, {})
+    for session, state in enumerate(["Starting", "Disconnected"]):
+        training.welcomed(A, session)
+        training.left(A, session)
+        assert training.rows("Gathering")[0].state == state

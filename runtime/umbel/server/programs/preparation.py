@@ -140,6 +140,7 @@ class PreparationServer(ProgramServer):
             return await super()._finish(driver)
         self._folder.close(self._saved)
         keep_result(self._state, (self._state / FOLDER / RESULTS / RESULT_FILE).read_text("utf-8"))
+        self._sessions.silos.finish_preparation()
         self._log("prepared")
 
     async def _linger(self, engine: QuestionEngine, control: OperatorControl) -> None:

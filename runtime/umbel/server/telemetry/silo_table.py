@@ -18,6 +18,7 @@ from umbel.common import files, silo_rows
 from umbel.common.failure import Failure
 from umbel.common.silo_rows import SiloRow
 from umbel.job import FederatedJob
+from umbel.manifest.preparation import asks
 from umbel.rounds.reasons import PREPARATION_FAILED, TOO_FEW_EXAMPLES
 
 # The kinds of tasks.
@@ -85,6 +86,9 @@ class SiloTable:
         self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
         self._sessions: dict[str, int] = {}  # the newest one of each connected silo
         self._left: set[str] = set()  # those that have had a session with this process
+        # A client learns from its first session that the preparation is over. It then reconnects in order to train.
+        self._will_reconnect = set(self._listed) if job is not None and asks(job.spec) else set()
+        self._is_prepared = False
         self._present: set[str] = set()  # in the open attempt
         self._streaks: dict[str, dict[str, Streak]] = {}  # by silo, and by the kind of task
         self._shown: dict[str, Failure] = {}
@@ -116,7 +120,13 @@ class SiloTable:
     def left(self, silo: str, session: int) -> None:
         if self._sessions.get(silo) == session:
             del self._sessions[silo]
-            self._left.add(silo)
+            if silo not in self._will_reconnect:
+                self._left.add(silo)
+            self._will_reconnect.discard(silo)
+
+    def finish_preparation(self) -> None:
+        """Notes that the preparation's server is about to end all sessions, which is no loss of a connection."""
+        self._is_prepared = True
 
     def gave_up(self, silo: str, failure: Failure) -> None:
         """The silo's client has ended, because it cannot take part. That holds until the silo joins again."""
@@ -205,7 +215,7 @@ class SiloTable:
             state = silo_rows.CONNECTED
         else:
             was_connected = silo in self._left or silo in self._joined  # the latter outlasts a restart
-            state = silo_rows.DISCONNECTED if was_connected else silo_rows.STARTING
+            state = silo_rows.DISCONNECTED if was_connected and not self._is_prepared else silo_rows.STARTING
         return _row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
 
     def _final_row(self, silo: str, *, job_failed: bool) -> SiloRow:
