@@ -133,8 +133,8 @@ class HubClient(Protocol):
         """Raises CliError if `start` would refuse this name, or if the hub cannot be reached."""
 
     def start(self, manifest: dict[str, Any], namespace: str | None, run: RunDirectory, *, replace: bool) -> None:
-        """Creates the job, and notes its `HubPlace` in ``run``. A job of that name is deleted first, if `follow` has
-        fetched its results, or with ``replace``."""
+        """Creates the job, and notes its `HubPlace` in ``run``. A job of that name is deleted first, if that is safe,
+        or with ``replace``."""
 
     def follow(self, run: RunDirectory, presenter: Presenter) -> tuple[RunResult, RunOutputs]:
         """Shows the job of ``run`` until it has ended, and copies its results there."""

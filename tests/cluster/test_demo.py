@@ -167,7 +167,6 @@ def check_an_authors_loop(shell: Shell) -> None:
     code.write_text(f"{text}# one changed line\n")
     readers = count_reading_pods(shell)
     said = shell.run(f"{submit} --out runs/edited")
-    assert "no longer fit" in said
     assert "earlier jobs named penguins have left 1 volume" in said
     assert "warning" not in said
     assert count_reading_pods(shell) == readers + 1

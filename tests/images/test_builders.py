@@ -87,6 +87,14 @@ def test_a_table_stops_the_push_however_it_got_into_a_layer(
     subprocess.run([builder, "pull", "--quiet", "--tls-verify=false", pinned], check=True)
 
 
+@pytest.mark.parametrize(("source", "code"), [("client.py", 0), ("missing.py", 2)])
+def test_a_build_leaves_no_working_container(job: Path, source: str, code: int) -> None:
+    stages = "FROM scratch AS first\nCOPY client.py /\nFROM first AS without_steps\nFROM scratch\n"
+    (job / "Containerfile").write_text(f"{stages}COPY --from=without_steps {source} /app/\n")
+    assert run(["build", str(job), "--builder=buildah", "--no-check"]) == code
+    assert subprocess.check_output(["buildah", "containers", "--all", "--quiet"]) == b""
+
+
 def test_a_label_that_does_not_fit_the_programs_is_refused(job: Path, capfd: pytest.CaptureFixture[str]) -> None:
     uname = str(shutil.which("uname"))
     libraries = re.findall(r"/\S+", subprocess.run(["ldd", uname], capture_output=True, text=True).stdout)

@@ -28,7 +28,8 @@ from umbel_cluster.ports import free_port
 
 from umbel.cli.main import run
 from umbel.images.builder import Builder
-from umbel.images.building import BuildSettings, is_up_to_date
+from umbel.images.building import is_up_to_date
+from umbel.images.settings import BuildSettings
 from umbel.job import load
 from umbel.report.parts import page
 from umbel_operator.agent.storage.membership import FileStore

@@ -10,7 +10,9 @@ import click
 
 from umbel.common.job_folder import manifest_path
 from umbel.images.builder import PROGRAMS
-from umbel.images.building import BuildSettings, build_image
+from umbel.images.building import build_image
+from umbel.images.repository import suggest_repository
+from umbel.images.settings import BuildSettings
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import quoted
 
@@ -73,7 +75,6 @@ def build_command(path: Path, **options: Any) -> int:
     if settings.push:
         click.echo(f"pushed {image}, which is now spec.app.image. Next: umbel submit {quoted(path)}")
     else:
-        click.echo(
-            f"built {image}. Next: umbel submit {quoted(path)} --push REGISTRY/{image.removeprefix('localhost/')}"
-        )
+        repository = suggest_repository(manifest, image.removeprefix("localhost/"))
+        click.echo(f"built {image}. Next: umbel submit {quoted(path)} --push {repository}")
     return 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import signal
 from collections.abc import Iterator
 from dataclasses import fields, replace
@@ -20,7 +19,9 @@ from umbel.cli.run_console import choose_presenter, describe_run, print_outcome
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.images import recipe
-from umbel.images.building import BuildSettings, build_image, is_up_to_date
+from umbel.images.building import build_image, is_up_to_date
+from umbel.images.repository import repository_of, suggest_repository
+from umbel.images.settings import BuildSettings, remember, with_remembered
 from umbel.job import Fault, FederatedJob, JobError, load, resolve
 from umbel.manifest.read import mapping
 from umbel.manifest.stored import warn_of_changes
@@ -29,16 +30,22 @@ from umbel.runner.directory import RunDirectory, fresh_path, locked
 from umbel.runner.reporting import all_warnings
 from umbel.submitting import HubClient, HubPlace, JobGone, connect, lacks_image
 
-OF_A_BUILD = tuple(field.name for field in fields(BuildSettings))  # the names of its options
+OF_A_BUILD = (*(field.name for field in fields(BuildSettings)), "forget_options")  # the names of its options
 
 
 @click.command("submit")
 @click.argument("job", type=Manifest(of_runs=False), required=False)
 @click.option(*OUT, type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
 @click.option("--resume", type=click.Path(path_type=Path), metavar="DIR", help="Wait again for the job of a directory.")
-@click.option("--replace", "replaces", is_flag=True, help="Delete a job of the same name, even one that still runs.")
+@click.option(
+    "--replace",
+    "replaces",
+    is_flag=True,
+    help="Delete a job of the same name, even if it still runs, is another user's, or another job needs it.",
+)
 @click.option("--no-build", is_flag=True, help="Run the manifest's image as it is, whatever has changed here.")
 @build_options
+@click.option("--forget-options", is_flag=True, help="Do not reuse the base and the options of the last build.")
 @click.option("-n", "--namespace", help="Namespace of the job. Default: the manifest's, or else the kubeconfig's.")
 @click.option(
     "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the one that kubectl uses."
@@ -51,6 +58,7 @@ def submit_command(
     resume: Path | None,
     replaces: bool,
     no_build: bool,
+    forget_options: bool,
     namespace: str | None,
     kubeconfig: Path | None,
     context: str | None,
@@ -60,11 +68,12 @@ def submit_command(
     """Run JOB on a hub, and fetch its results. JOB is a manifest, or a folder with a job.yaml.
 
     The command first builds and pushes the job's image, as `umbel build` does: to the repository of --push, or, if the
-    folder has a Containerfile, to that of the manifest's image. It builds nothing if that image was made from the same
-    files. It then creates the job, says which silos have yet to approve it, and shows the rounds. The run's directory
-    gets the model with its record, or the result of an analysis, and report.html.
+    folder has a Containerfile, to that of the manifest's image. It reuses the last build's options, and builds nothing
+    if the files and the base image are the same. It then creates the job, says which silos have yet to approve it, and
+    shows the rounds. The run's directory gets the model with its record, or the result of an analysis, and report.html.
 
-    An ended job of the same name is deleted if this command has fetched its results. Its retained model stays.
+    Your own ended job of the same name is deleted if its results were fetched and no unfinished job continues from it.
+    Its retained model stays.
     Ctrl-C ends only the waiting, and `--resume` takes it up again, also days later.
 
     Exit codes: 0 Complete, 1 Failed, 2 an error in the manifest, the build or the access to the hub, 130 stopped.
@@ -84,8 +93,12 @@ def submit_command(
     # All that can be refused at once is refused before the build, which may take minutes.
     loaded = load(job)
     resolve(loaded)
+    if loaded.spec.continue_from and loaded.spec.continue_from == mapping(job)["metadata"].get("name"):
+        raise JobError([Fault("spec.continueFrom", "names this job itself", "give the new job another metadata.name")])
     warn_of_changes(job)
     build = _plan_build(job, loaded, BuildSettings(**of_build), no_build=no_build)
+    if build is not None and not forget_options:
+        build = with_remembered(job, build)
     _check_out(out)
     hub = connect(kubeconfig, context)
     metadata = mapping(job)["metadata"]
@@ -121,17 +134,13 @@ def _plan_build(manifest: Path, job: FederatedJob, given: BuildSettings, *, no_b
     elif given.push:
         return given
     elif image and recipe.find(manifest.parent):
-        return replace(given, push=_repository_of(image))
+        return replace(given, push=repository_of(image))
     if lacks_image(job):
-        remedy = f"build it with `umbel submit {quoted(short(manifest))} --push REGISTRY/{job.metadata.name}`"
+        repository = suggest_repository(manifest, job.metadata.name)
+        remedy = f"build it with `umbel submit {quoted(short(manifest))} --push {repository}`"
         raise JobError([Fault("spec.app.image", "is missing, and a hub runs only images", remedy)])
     _refuse_options("without --push, nothing is built here", *OF_A_BUILD)
     return None
-
-
-def _repository_of(image: str) -> str:
-    """Returns an image's name without its digest and its tag. A colon before the last slash is that of a port."""
-    return re.sub(r":[^/]*$", "", image.partition("@")[0])
 
 
 def _check_out(out: Path | None) -> None:
@@ -150,12 +159,11 @@ def _update_image(manifest: Path, job: FederatedJob, settings: BuildSettings) ->
     earlier = job.spec.app.image
     if is_up_to_date(manifest, settings):
         click.echo(f"nothing has changed since {earlier} was built", err=True)
+        remember(manifest, settings)
         return
     click.echo(f"building the image, to push it to {settings.push}", err=True)
     image = build_image(manifest, settings)
     click.echo(f"pushed {image}, which is now spec.app.image", err=True)
-    if earlier and image != earlier:
-        click.echo("any series or shared trials were for the earlier image, and no longer fit", err=True)
 
 
 @contextlib.contextmanager

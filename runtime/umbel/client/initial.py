@@ -44,8 +44,6 @@ from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, SETTINGS, Array, is_float, matches
 
-SCRIPT_FAILED = 3  # the exit code if a script has found its packages, but has not reached its loop
-
 
 class InitialError(UmbelError):
     """An error that says in one line why `initial` did not return a usable model."""
@@ -310,7 +308,7 @@ def main(arguments: list[str] | None = None) -> int:
         if isinstance(script_error, ScriptFailed) and not exception_text(script_error).startswith(
             "ModuleNotFoundError"
         ):
-            return _refused(str(error), SCRIPT_FAILED)
+            return _refused(str(error), exit_codes.SCRIPT_FAILED)
         return _refused(str(error))
     except KeyboardInterrupt:
         raise

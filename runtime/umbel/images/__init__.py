@@ -1,6 +1,7 @@
 """Builds the container image of a job, for `umbel build` and `umbel submit`. Start with `building`.
 
 building      the steps of a build, and whether one is needed
+settings      the options of a build, and which of them the next build reuses
 notes         records the inputs of the last build
 recipe        writes a job's Containerfile
 base          chooses the base image
@@ -11,6 +12,7 @@ context       predicts the files in the build context
 layers        searches a built image for files of the job's folder
 architecture  checks the image's CPU architecture
 check         runs the image as a pod would, and checks that the model fits the server's memory
+repository    names the repository, and pushes with a unique tag
 pinning       writes the image's digest into the manifest
 builder       builds, runs and pushes with docker, podman or buildah
 requirements  in the image: installs what the job needs

@@ -1,12 +1,16 @@
-"""Chooses the image that a job's image is built on, if the user names none."""
+"""Chooses the image that a job's image is built on, and identifies it so that a change can be noticed."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from importlib import metadata, resources
+from pathlib import Path
 
 from umbel.errors import CliError
 from umbel.images.builder import Builder
-from umbel.images.recipe import CLIENT_IMAGE
+from umbel.images.recipe import CLIENT_IMAGE, list_bases
+from umbel.images.settings import join_values
 
 PUBLISHED_FILE = "client_image.txt"  # in this package; only the wheels of `make release` have it
 
@@ -37,3 +41,10 @@ def choose_base(builder: Builder, repository: str, architecture: str) -> str:
         f"the registry has no {beside}, and this installation from the sources knows no published client image; name "
         f"one with --base, install the wheels of a release, or run `make release REGISTRY={beside.rpartition('/')[0]}`"
     )
+
+
+def identify_bases(builder: Builder, containerfile: Path, arguments: Mapping[str, str]) -> dict[str, str]:
+    """Returns the id of each base image in the builder's store, by name. A base named by digest cannot change."""
+    matches = (re.fullmatch(r"--build-arg=(\w+)=(.*)", option) for option in join_values(builder.options))
+    bases = list_bases(containerfile, {**arguments, **{match[1]: match[2] for match in matches if match}})
+    return {name: builder.find_id(name) for name in bases if "@" not in name}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import secrets
 import shutil
 import subprocess
 import sys
@@ -31,6 +32,18 @@ class CodeFailed(CliError):
 
 class BuilderFailed(CliError):
     """A build has failed in a step of the builder's own, such as a pull."""
+
+
+class PushFailed(CliError):
+    """A registry has not accepted an image.
+
+    Attributes:
+        cause: The builder's own error message.
+    """
+
+    def __init__(self, image: str, cause: str, remedy: str) -> None:
+        super().__init__(f"{image} was not pushed: {cause}; {remedy}")
+        self.cause = cause
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +139,7 @@ class Builder:
         if self.kind != "buildah":
             confined = (*AS_A_POD, "--read-only", "--tmpfs=/tmp:rw,exec,mode=1777")
             return self._call("run", "--rm", *confined, f"--entrypoint={command[0]}", image, *command[1:])
-        made = self._call("from", "--pull-never", "--quiet", image)
+        made = self._call("from", "--pull-never", "--quiet", f"--name=umbel-check-{secrets.token_hex(4)}", image)
         if made.returncode:
             return made
         container = last_line(made.stdout)
@@ -138,25 +151,40 @@ class Builder:
         finally:
             self._call("rm", container)
 
-    def push(self, image: str) -> str:
-        """Returns the digest that the image has in the registry."""
+    def push(self, image: str, name: str = "") -> str:
+        """Pushes an image, and returns the digest that it has in the registry.
+
+        Args:
+            image: The image's name in the builder's store.
+            name: Another name to push it under. The store does not keep this name, which would prevent pruning.
+        """
         with tempfile.NamedTemporaryFile("r") as file:
-            digest_option = [] if self.kind == "docker" else [f"--digestfile={file.name}"]
-            done = self._call("push", *digest_option, *self._tls_options(image), image)
+            if self.kind != "docker":
+                destination = [f"docker://{name}"] if name else []
+                done = self._call("push", f"--digestfile={file.name}", *self._tls_options(image), image, *destination)
+            elif name:
+                self._call("tag", image, name)
+                try:
+                    done = self._call("push", name)
+                finally:
+                    self._call("rmi", name)
+            else:
+                done = self._call("push", image)
             digests: list[str] = re.findall(r"sha256:[0-9a-f]{64}", Path(file.name).read_text() or done.stdout)
         if done.returncode or not digests:
             login = f"run `{self.program} login {registry_of(image)}`, and check that you may push there"
             remedy = self._tls_remedy(image, done.stderr) or login
-            raise CliError(f"{image} was not pushed: {last_line(done.stderr)}; {remedy}")
+            raise PushFailed(image, last_line(done.stderr), remedy)
         return digests[-1]
 
     def _own_build_options(self) -> list[str]:
+        # Without --force-rm, a failed step leaves its container. With buildah, so does a stage that has no steps.
         if self.kind == "buildah":
-            return ["--layers"]
+            return ["--layers", "--force-rm"]
         # Without --load, buildx's container driver keeps the image to itself. The legacy builder lacks the option.
         if self.kind == "docker" and "--load" in self._call("build", "--help").stdout:
             return ["--load"]
-        return []
+        return ["--force-rm"]
 
     def _tls_options(self, image: str) -> list[str]:
         """Returns the options for a registry without TLS. Docker has none: its daemon has a list of such registries."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import re
-from dataclasses import dataclass, replace
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
 
@@ -12,10 +13,11 @@ import click
 
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.images import architecture, base, check, context, credentials, notes, pinning, recipe, results
+from umbel.images import architecture, base, check, context, credentials, notes, pinning, recipe, repository, results
 from umbel.images.builder import REFERENCE, Builder, BuilderFailed, CodeFailed, registry_of
 from umbel.images.packages import extras_to_install
 from umbel.images.requirements import EXTRAS
+from umbel.images.settings import BuildSettings, fingerprint_options, remember
 from umbel.job import FederatedJob, load
 
 # Options of a builder whose text is all that they add to a build. Others may name files, as --build-context does.
@@ -23,34 +25,30 @@ SELF_CONTAINED = re.compile(r"--(platform|arch|network|isolation|ulimit|label|fo
 MOST_NAMED = 10  # results that a build names one by one
 
 
-@dataclass(frozen=True, slots=True)
-class BuildSettings:
-    """The options of `umbel build`. ``program``: that of --builder. ``options``: those of --build-option."""
-
-    push: str = ""
-    base: str = ""
-    program: str | None = None
-    options: tuple[str, ...] = ()
-    no_check: bool = False
-    plain_http: bool = False
-
-
 def is_up_to_date(manifest: Path, settings: BuildSettings) -> bool:
-    """Whether the manifest's image was built here from the same files, base and arguments. It starts no builder."""
+    """Whether the manifest's image was built here from the same files, base and arguments."""
     job = load(manifest)
     note = notes.read_note(manifest)
     containerfile = recipe.find(manifest.parent)
     if containerfile is None or not note.inputs or job.spec.app.image != note.pinned:
         return False
-    return _digest_inputs(manifest, job, containerfile, settings) == note.inputs
+    if _digest_inputs(manifest, job, containerfile, settings) != note.inputs:
+        return False
+    if not note.bases:
+        return True
+    try:
+        builder = Builder.find(settings.program)
+    except CliError:
+        _warn(f"no builder works here, so it is not known whether {' or '.join(note.bases)} has changed")
+        return True
+    return all(image_id and builder.find_id(name) == image_id for name, image_id in note.bases.items())
 
 
 def build_image(manifest: Path, settings: BuildSettings) -> str:
     """Returns the pushed image by digest, or the local image's name if there is no ``push``. Raises CliError."""
     job = load(manifest)
     image = settings.push or f"localhost/{job.metadata.name}"
-    reference = REFERENCE.fullmatch(image)
-    if reference is None:
+    if not REFERENCE.fullmatch(image):
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")
     asked = architecture.asked_for(settings.options)
     builder = Builder.find(settings.program, settings.options, registry_of(image) if settings.plain_http else "")
@@ -72,15 +70,19 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
         _check(builder, image, job, settings)
     except CodeFailed as error:
         raise _with_left_out(error, left_out) from None
+    except BuilderFailed as error:
+        raise _with_published_base(error, builder, arguments["BASE"]) from None
+    remember(manifest, settings)
     if not settings.push:
         return image
 
-    pinned = f"{reference['repository']}@{builder.push(image)}"
+    bases = base.identify_bases(builder, containerfile, arguments)
+    pinned = repository.push(builder, image)
     # A file that was edited during the build may be in the image in either form.
     if _digest_inputs(manifest, job, containerfile, settings) != inputs:
         inputs = ""
     _pin(manifest.resolve(), pinned)
-    notes.write_note(manifest, replace(notes.read_note(manifest), pinned=pinned, inputs=inputs))
+    notes.write_note(manifest, replace(notes.read_note(manifest), pinned=pinned, inputs=inputs, bases=bases))
     return pinned
 
 
@@ -97,7 +99,8 @@ def _digest_inputs(manifest: Path, job: FederatedJob, containerfile: Path, setti
     initial_uri = job.spec.model.initial.uri or ""
     default_base = (metadata.version("umbel"), base.name_published())
     of_job = (_list_arguments(job, manifest.parent), job.spec.app.sample, initial_uri)
-    arguments = [reference["repository"], settings.base or default_base, settings.options, of_job]
+    options = fingerprint_options(settings.options, manifest)
+    arguments = [reference["repository"], settings.base or default_base, options, of_job]
     return notes.digest_inputs(manifest, containerfile, initial_uri, arguments)
 
 
@@ -142,6 +145,14 @@ def _with_left_out(error: CodeFailed, left_out: list[results.JobResult]) -> CliE
     named = [result for result in left_out if result.path.name in str(error)] or left_out
     lines = " or ".join(f"!{result.pattern}" for result in named[:MOST_NAMED])
     return CliError(f"{error}. If it needs a job's result that was left out, add the line {lines} to the ignore file")
+
+
+def _with_published_base(error: BuilderFailed, builder: Builder, chosen: str) -> CliError:
+    """Names the published client image if the base was not pulled. Some registries deny a missing repository."""
+    published = base.name_published()
+    if not published or chosen in ("", published) or builder.find_id(chosen):
+        return error
+    return CliError(f"{error}. If the registry has no {chosen}, use this release's client image: --base {published}")
 
 
 def _choose_base(builder: Builder, containerfile: Path, settings: BuildSettings, asked: str) -> str:
@@ -193,9 +204,15 @@ def _check(builder: Builder, image: str, job: FederatedJob, settings: BuildSetti
         _warn(warning)
     if settings.no_check:
         return
-    architecture.refuse_wrong_label(builder, image)
-    measured = check.try_initial(builder, image, job)
-    check.check_contents(builder, image, job)
+    # Each check starts a container, so they run side by side. The most basic failure is reported first.
+    with ThreadPoolExecutor() as pool:
+        label = pool.submit(architecture.refuse_wrong_label, builder, image)
+        initial = pool.submit(check.try_initial, builder, image, job)
+        contents = pool.submit(check.check_contents, builder, image, job)
+        imports = pool.submit(check.check_imports, builder, image, job)
+    for finished in (label, initial, contents, imports):
+        finished.result()
+    measured = initial.result()
     click.echo(check.what_has_run(job, measured))
     if measured.lacks_compiler:
         click.echo(check.ADD_COMPILER)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ from umbel.sizing.need import Need
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.layout import Layout
 
+# How the loader of a client and the runner of a script report an import that has failed.
+FAILED_IMPORT = re.compile(r"raised (ModuleNotFoundError|ImportError)\b|, which is not installed|: no module '")
 ADD_COMPILER = (
     "the image has no C++ compiler. If the code uses torch.compile, add this line to the Containerfile, after `USER "
     "root`:\n  RUN apt-get update && apt-get install -y --no-install-recommends g++"
@@ -42,15 +45,37 @@ def app_of(job: FederatedJob) -> str:
     if spec.prepare is not None:  # `initial` may need a result that only the silos can give
         app = USUAL_APP | (terms_of(spec) or {})
         return json.dumps([PROGRAM, app["client"], app["program"]])
+    return _training_app(job, optional=spec.model.initial.from_ != "App")
+
+
+def _training_app(job: FederatedJob, *, optional: bool) -> str:
+    spec = job.spec
     return json.dumps(
         [
             f"--client={spec.app.reference}",
             f"--seed={spec.seed}",
             f"--config={json.dumps(dict(spec.settings().common))}",
             f"--local-parameters={json.dumps(list(spec.model.local_parameters))}",
-            *(["--optional"] if spec.model.initial.from_ != "App" else []),
+            *(["--optional"] if optional else []),
         ]
     )
+
+
+def check_imports(builder: Builder, image: str, job: FederatedJob) -> None:
+    """Raises CodeFailed if the training code of a job with ``spec.prepare`` cannot import a module.
+
+    The code runs without the preparation's result, so any other failure may be expected.
+    """
+    if job.spec.prepare is not None and job.spec.app.program is None:
+        done = builder.run(image, ["python", "-m", "umbel.images.probe", _training_app(job, optional=True)])
+        if done.returncode or job.spec.model.initial.from_ == "App":  # else it may only lack a GPU's libraries
+            _reject_failed_import(image, own_fault(done.stderr))
+
+
+def _reject_failed_import(image: str, fault: str) -> None:
+    if FAILED_IMPORT.search(fault):
+        remedy = "add the package to requirements.txt, or keep your own module out of .dockerignore"
+        raise CodeFailed(f"{image} would fail in a pod: {fault}; {remedy}")
 
 
 def check_contents(builder: Builder, image: str, job: FederatedJob) -> None:
@@ -73,7 +98,7 @@ def what_has_run(job: FederatedJob, measured: ImageMeasurement) -> str:
     if spec.app.program:
         return f"checked: the program and its questions can be imported {as_in_a_pod}"
     if spec.prepare:
-        return f"not run: {code}, since it may need the result of spec.prepare; try it with `umbel run`"
+        return f"checked only the imports of {code}, up to where it needs spec.prepare; try the rest with `umbel run`"
     if measured.layout is None:
         return f"{measured.fault or 'there is no `initial`'}; the server can do without, but a silo has to run the code"
     return f"checked: {code} runs {'up to its loop, ' if spec.app.script else ''}{as_in_a_pod}"
@@ -91,6 +116,7 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
     if done.returncode == 0:
         return measurement(done.stdout)._replace(fault=own_fault(done.stderr))
     own = own_fault(done.stderr)
+    _reject_failed_import(image, own)
     if own:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
         raise CodeFailed(f"{image} would fail in a pod: {own}; {remedy}")

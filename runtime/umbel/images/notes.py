@@ -9,8 +9,9 @@ import contextlib
 import json
 import os
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
+from typing import TypeVar
 
 import xxhash
 
@@ -26,35 +27,82 @@ BLOCK_BYTES = 1024 * 1024
 class Note:
     """What a build leaves for the next one.
 
-    ``local_name`` and ``local_id``: of the image that was built last, in the builder's store. ``pinned``: the one
-    that was pushed last, by digest. ``inputs``: the `digest_inputs` of that one."""
+    Attributes:
+        local_name: The name of the image that was built last, in the builder's store.
+        local_id: The id of that image.
+        pinned: The image that was pushed last, by digest.
+        inputs: The `digest_inputs` of the pushed image.
+        bases: The ids of the pushed image's base images by name, or "" where the builder does not tell.
+    """
 
     local_name: str = ""
     local_id: str = ""
     pinned: str = ""
     inputs: str = ""
+    bases: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSettings:
+    """The settings of a build, without secrets.
+
+    Attributes:
+        options: The builder options that are stored with their values.
+        withheld: The names of the other builder options.
+        variables: The environment variables that supplied build arguments.
+        plain_http: The registry that was reached without TLS, if any.
+    """
+
+    base: str = ""
+    program: str | None = None
+    options: Sequence[str] = ()
+    withheld: Sequence[str] = ()
+    variables: Sequence[str] = ()
+    plain_http: str = ""
+
+
+Stored = TypeVar("Stored", Note, StoredSettings)
 
 
 def read_note(manifest: Path) -> Note:
-    """Returns an empty note if there is none, or a damaged one."""
-    try:
-        return Note(**json.loads(_locate(manifest).read_bytes()))
-    except (OSError, RuntimeError, ValueError, TypeError):
-        return Note()
+    """Returns the manifest's note, which is empty if it is missing or damaged."""
+    return _read(Note, manifest) or Note()
 
 
 def write_note(manifest: Path, note: Note) -> None:
-    """Stores the note if the user has a cache. Without one, the next build only takes longer."""
+    _write(note, manifest)
+
+
+def read_settings(manifest: Path) -> StoredSettings:
+    """Returns the settings of the manifest's last build, or else of the last build in its folder."""
+    return _read(StoredSettings, manifest) or _read(StoredSettings, manifest.parent) or StoredSettings()
+
+
+def write_settings(manifest: Path, settings: StoredSettings) -> None:
+    _write(settings, manifest)
+    _write(settings, manifest.parent)
+
+
+def _read(kind: type[Stored], subject: Path) -> Stored | None:
+    try:
+        return kind(**json.loads(_locate(kind, subject).read_bytes()))
+    except (OSError, RuntimeError, ValueError, TypeError):
+        return None
+
+
+def _write(content: Note | StoredSettings, subject: Path) -> None:
+    """Stores the content if the user has a cache. A build does not need one."""
     with contextlib.suppress(OSError, RuntimeError):
-        path = _locate(manifest)
+        path = _locate(type(content), subject)
         path.parent.mkdir(parents=True, exist_ok=True)
-        files.replace(path, json.dumps(asdict(note)).encode())
+        files.write_private(path, json.dumps(asdict(content)).encode())
 
 
-def _locate(manifest: Path) -> Path:
-    """Raises RuntimeError for a user without a home."""
+def _locate(kind: type, subject: Path) -> Path:
+    """Returns the cache file for a manifest or a folder. Raises RuntimeError for a user without a home."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    return cache / "umbel/builds" / f"{xxhash.xxh3_128_hexdigest(os.fsencode(manifest.resolve()))}.json"
+    suffix = ".json" if kind is Note else ".settings.json"
+    return cache / "umbel/builds" / (xxhash.xxh3_128_hexdigest(os.fsencode(subject.resolve())) + suffix)
 
 
 def digest_inputs(manifest: Path, containerfile: Path, initial_uri: str, arguments: Sequence[object]) -> str:

@@ -42,9 +42,14 @@ def extras_to_install(job: FederatedJob, folder: Path) -> list[str]:
     All jobs of a folder then share one package layer, so a silo that has approved a training job has no packages to
     review or pull for its evaluation.
     """
-    jobs = [job]
-    for path in (*folder.glob("*.yaml"), *folder.glob("*.yml")):
+    jobs = [job, *load_manifests(folder)]
+    return sorted({extra.name for each_job in jobs for extra in needed_extras(each_job)})
+
+
+def load_manifests(folder: Path) -> Iterator[FederatedJob]:
+    """Yields the jobs of the folder's manifests, beginning with job.yaml."""
+    paths = (*folder.glob("*.yaml"), *folder.glob("*.yml"))
+    for path in sorted(paths, key=lambda path: (path.name != "job.yaml", path)):
         with contextlib.suppress(OSError, JobError):  # not every YAML file is a manifest
             if path.is_file() and path.stat().st_size <= MAX_MANIFEST_BYTES:
-                jobs.append(load(path))
-    return sorted({extra.name for each_job in jobs for extra in needed_extras(each_job)})
+                yield load(path)

@@ -11,7 +11,9 @@ so still builds a working image.
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
+import io
 import json
 import math
 import os
@@ -24,7 +26,7 @@ from typing import NamedTuple
 
 from safetensors import safe_open
 
-from umbel.client.initial import SCRIPT_FAILED
+from umbel.common.exit_codes import SCRIPT_FAILED
 from umbel.common.processes.popen import running_module
 from umbel.images import staging
 
@@ -104,7 +106,8 @@ def main(app: str) -> int:
 
 def stage(app: str) -> int:
     """Calls `initial` for its downloads, and then sorts the job's files. Returns an exit code."""
-    code = staging.download_weights(lambda: main(app), staging.WEIGHTS)
+    with contextlib.redirect_stdout(io.StringIO()):  # the measurements are for the check, not for the build log
+        code = staging.download_weights(lambda: main(app), staging.WEIGHTS)
     if code == 0:
         staging.sort_files(staging.APP, staging.LAYERS)
     return code

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from importlib import resources
 from pathlib import Path
+from string import Template
 
 from umbel.common import files
 
@@ -47,6 +49,25 @@ def takes_earlier_image(containerfile: Path) -> bool:
 def is_earlier_template(containerfile: Path) -> bool:
     """Whether it is the template of 0.2.0 to 0.7.0, also with edits. That had code and weights in one layer."""
     return _has_line(containerfile, r"RUN mkdir -p /opt/weights && python -m umbel\.images\.probe ")
+
+
+def list_bases(containerfile: Path, arguments: Mapping[str, str]) -> list[str]:
+    """Returns the images that the Containerfile's stages start from, given these build arguments.
+
+    A name keeps any variable that is not of the form ``$NAME`` or ``${NAME}``. No builder has an image of such a name.
+    """
+    text = re.sub(r"\\[ \t]*\n", " ", containerfile.read_text("utf-8", "replace"))
+    values: dict[str, str] = {}
+    for name, default in re.findall(r"(?im)^\s*ARG\s+(\w+)=?(\S*)", text):
+        values.setdefault(name, arguments.get(name) or Template(default.strip("\"'")).safe_substitute(values))
+    stages = {"scratch"}
+    bases = []
+    for source, stage in re.findall(r"(?im)^\s*FROM\s+(?:--\S+\s+)*(\S+)(?:[ \t]+AS[ \t]+(\S+))?[ \t]*$", text):
+        image = Template(source.strip("\"'")).safe_substitute(values)
+        if image.lower() not in stages:
+            bases.append(image)
+        stages.add(stage.lower())
+    return bases
 
 
 def _has_line(containerfile: Path, beginning: str) -> bool:

@@ -7,10 +7,13 @@ import hashlib
 import io
 import json
 import shutil
+import sys
 import tarfile
+from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -19,8 +22,9 @@ from safetensors.numpy import save_file
 import umbel
 from umbel.cli.main import run
 from umbel.errors import CliError
-from umbel.images import base, check, credentials, pinning, probe, recipe, requirements, staging
-from umbel.images.building import BuildSettings, is_up_to_date
+from umbel.images import base, check, credentials, pinning, probe, recipe, requirements, results, staging
+from umbel.images.building import is_up_to_date
+from umbel.images.settings import BuildSettings
 from umbel.job import load
 from umbel.tables.table import READSTAT_SUFFIXES, SUFFIXES
 from umbel.wire import pki
@@ -674,3 +678,157 @@ def test_a_login_is_advised_only_if_the_base_is_missing(job: Path, tmp_path: Pat
     said = capsys.readouterr().err
     assert "--network=host" in said
     assert ("docker login" in said) != has_base
+
+
+def test_a_denied_base_names_the_published_one(job: Path, tmp_path: Path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(base, "name_published", lambda: PUBLISHED)
+    install_docker(tmp_path, with_pull("denied") + "case $* in build*--tag*) exit 1 ;; esac\n")
+    assert run(["build", str(job), f"--push={PUSH}"]) == 2
+    assert capsys.readouterr().err.endswith(f"--base {PUBLISHED}\n")
+
+
+@pytest.mark.parametrize(
+    ("containerfile", "options"),
+    [
+        ("", ["--base=lab:1"]),
+        ("", ["--build-option=--build-arg=BASE=lab:1"]),
+        ('ARG TAG="1"\nfrom --platform=linux/amd64 lab:$TAG as First\nFROM first\n', []),
+    ],
+)
+def test_a_changed_base_image_is_built_on(job: Path, tmp_path: Path, submit, containerfile: str, options) -> None:
+    def install_with_base(image_id: str) -> None:
+        install_docker(tmp_path, DOCKER + f"case $* in *Id*lab:1) echo {image_id} ;; *Id*) exit 1 ;; esac\n")
+
+    if containerfile:
+        job.with_name("Containerfile").write_text(containerfile)
+    install_with_base("first")
+    submit(f"--push={PUSH}", *options)
+    assert "nothing has changed" in submit()
+    install_with_base("second")
+    assert "pushed" in submit()
+    assert "nothing has changed" in submit()
+
+
+# ---- Remembered options
+
+
+@pytest.fixture
+def submit(job: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> Callable[..., str]:
+    """Returns a function that runs `umbel submit` up to a mock hub, and returns its messages."""
+    install_docker(tmp_path, DOCKER)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("umbel.cli.submit.connect", lambda *_: Mock(start=Mock(side_effect=CliError("at the hub"))))
+
+    def call(*options: str, manifest: Path = job) -> str:
+        assert run(["submit", str(manifest), *options]) == 2
+        return capsys.readouterr().err
+
+    return call
+
+
+def test_submit_reuses_and_prints_the_last_builds_options(job: Path, tmp_path: Path, submit) -> None:
+    options = [f"--build-option={word}" for word in ("--platform", "linux/amd64", "--network=host", "--no-cache")]
+    assert run(["build", str(job), f"--push={PUSH}", "--base=lab:1", "--plain-http", "--no-check", *options]) == 0
+    output = submit("--build-option=--network=none")
+    assert ": --base=lab:1 --build-option=--platform=linux/amd64 --plain-http\n" in output
+    kept = {"--build-arg=BASE=lab:1", "--platform=linux/amd64", "--network=none"}
+    assert set(calls(tmp_path)["build"]) & {*kept, "--network=host", "--no-cache"} == kept
+    assert "run" in calls(tmp_path), "--no-check holds for one build"
+    assert "nothing has changed" in submit("--build-option=--platform=linux/amd64")
+
+    output = submit("--push=b.example/fl/b", manifest=shutil.copy(job, job.with_name("test.yaml")))
+    assert "--base=lab:1" in output
+    assert "--plain-http" not in output, "that was for another registry"
+
+    submit("--forget-options")
+    assert kept.isdisjoint(calls(tmp_path)["build"])
+    assert "reusing" not in submit()
+
+
+@pytest.mark.parametrize(
+    ("words", "name"),
+    [
+        (["--build-arg=INDEX=hunter2"], "--build-arg=INDEX"),
+        (["--build-arg", "INDEX=hunter2"], "--build-arg=INDEX"),
+        (["--creds", "ada:hunter2"], "--creds"),
+        (["-xhunter2"], "-x"),
+    ],
+)
+def test_a_possible_secret_is_not_stored_but_asked_for(tmp_path: Path, submit, words: list[str], name: str) -> None:
+    options = [f"--build-option={word}" for word in words]
+    submit(f"--push={PUSH}", "--base=lab:1", *options)
+    stored = "".join(path.read_text() for path in (tmp_path / "cache").rglob("*.json"))
+    assert "lab:1" in stored
+    assert "hunter2" not in stored
+    assert f"give --build-option={name}=VALUE again" in submit().splitlines()[-1]
+    assert submit(*options).endswith("at the hub\n")
+
+
+def test_a_build_argument_from_the_environment_is_not_lost(submit, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("INDEX", "hunter2")
+    submit(f"--push={PUSH}", "--build-option=--build-arg=INDEX")
+    assert submit().endswith("at the hub\n")
+    monkeypatch.delenv("INDEX")
+    assert "give the environment variable INDEX again" in submit()
+
+
+# ---- Tags, imports and files
+
+
+def test_each_push_has_its_own_tag_and_survives_an_immutable_one(job: Path, tmp_path: Path, capsys) -> None:
+    install_docker(tmp_path, DOCKER + f"case $* in 'push {PUSH}') echo tag is immutable >&2; exit 1 ;; esac\n")
+    for _ in range(2):
+        assert run(["build", str(job), f"--push={PUSH}"]) == 0
+    log = (tmp_path / "docker.log").read_text().splitlines()
+    assert len({line for line in log if line.startswith(f"push {PUSH}:")}) == 2
+    assert load(job).spec.app.image == f"{PUSH}@{DIGEST}"
+    assert "did not move the tag latest to it: tag is immutable" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("app", "module"),
+    [("script: train.py", "json"), ("script: train.py", "forgotten"), ("client: train:app", "forgotten")],
+)
+def test_the_imports_of_a_job_with_a_preparation_are_checked(
+    job: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys, app: str, module: str
+) -> None:
+    """The stand-in runs the real probe on the training code, without a container."""
+    manifest = umbel.Job("client:app", name="study").yaml()
+    job.write_text(
+        manifest.replace("client: client:app", app) + "  data: {features: [age]}\n  prepare: {scaling: true}\n"
+    )
+    job.with_name("train.py").write_text(f"import {module}\nfrom umbel import script\nscript.data().prepared\n")
+    monkeypatch.setenv("PYTHONPATH", str(job.parent))
+    real_probe = f'for last; do :; done; exec {sys.executable} -m umbel.images.probe "$last"'
+    install_docker(tmp_path, DOCKER + f"case $* in run*--client=*) {real_probe} ;; esac\n")
+    is_missing = module == "forgotten"
+    assert run(["build", str(job), f"--push={PUSH}"]) == (2 if is_missing else 0)
+    errors = capsys.readouterr().err
+    assert ("'forgotten'" in errors and "requirements.txt" in errors) == is_missing
+    assert ("push" in calls(tmp_path)) != is_missing
+
+
+def test_the_last_rule_of_an_ignore_file_needs_no_newline(tmp_path: Path) -> None:
+    (tmp_path / "Containerfile").write_text("COPY . /app")
+    (tmp_path / ".dockerignore").write_text("scans")
+    save_file({"weight": np.zeros(2)}, tmp_path / "trained", {"buffers": "[]"})
+    results.leave_out(tmp_path / "Containerfile", "docker", "")
+    lines = (tmp_path / ".dockerignore").read_text().splitlines()
+    assert [line for line in lines if not line.startswith("#")] == ["scans", "trained"]
+
+
+def test_staging_keeps_subdirectories_and_prints_no_measurements(tmp_path: Path, monkeypatch, capsys) -> None:
+    for name, size in {"a/b/code.py": 1, "a/b/words.txt": 1, "c/words.txt": 1, "c/table.bin": 1_000_000}.items():
+        (tmp_path / "app" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "app" / name).write_bytes(bytes(size))
+    for name in ("APP", "LAYERS", "WEIGHTS"):
+        monkeypatch.setattr(staging, name, tmp_path / name.lower())
+    monkeypatch.setattr(probe, "running_module", lambda *_, **__: nullcontext(SimpleNamespace(wait=lambda: 0)))
+    assert probe.stage('["--client=train.py"]') == 0
+    assert {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.*")} == {
+        "app/a/b/code.py",
+        "layers/small/a/b/words.txt",
+        "layers/small/c/words.txt",
+        "layers/large/c/table.bin",
+    }
+    assert capsys.readouterr().out == ""

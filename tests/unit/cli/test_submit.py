@@ -20,6 +20,7 @@ PINNED = f"registry.example.org:5000/fl/study@{DIGEST}"
 def build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
     """The command ends where it would create the job."""
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(submit, "connect", lambda *_: Mock(start=Mock(side_effect=CliError("at the hub"))))
     monkeypatch.setattr(submit, "build_image", made := Mock(return_value=PINNED))
     return made
@@ -49,7 +50,7 @@ def test_where_an_image_is_pushed(build: Mock, image: str, recipe: str, options:
     assert said.endswith("at the hub\n")
     assert [call.args[1].push for call in build.call_args_list] == ([repository] if repository else [])
     assert (f"to push it to {repository}\n" in said) == bool(repository)
-    assert ("no longer fit" in said) == (bool(repository) and image not in ("", PINNED))
+    assert "series" not in said
     assert list(Path("runs").iterdir()) == []
 
 
@@ -80,3 +81,18 @@ def test_a_base_from_the_environment_is_no_reason_to_refuse(build: Mock, monkeyp
     write_job(PINNED)
     monkeypatch.setenv("UMBEL_BASE_IMAGE", "registry.example.org/umbel-client:1")
     assert umbel("submit", ".", "--no-build", fails=True) == "umbel: at the hub\n"
+
+
+def test_a_job_that_continues_from_itself_is_refused_before_the_build(build: Mock) -> None:
+    write_job(PINNED, "Containerfile")
+    Path("job.yaml").write_text(Path("job.yaml").read_text() + "  continueFrom: study\n")
+    assert "spec.continueFrom: names this job itself" in umbel("submit", ".", "--replace", fails=True)
+    build.assert_not_called()
+
+
+def test_a_second_manifest_is_pointed_to_the_folders_repository(build: Mock) -> None:
+    Path("test.yaml").write_text(Job("client:app", name="study-test").yaml())
+    Path("energy.yaml").write_text("not: a job")
+    assert "--push REGISTRY/study-test`" in umbel("submit", "test.yaml", fails=True)
+    write_job(PINNED)
+    assert "test.yaml --push registry.example.org:5000/fl/study`" in umbel("submit", "test.yaml", fails=True)
