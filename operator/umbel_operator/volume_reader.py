@@ -40,7 +40,8 @@ import os
 print(sum(name.isdigit() and int(name) not in (1, os.getpid()) for name in os.listdir("/proc")))
 """
 FIRST_COMMAND_SECONDS = 10.0  # a command that has made a pod has begun to read by then
-LOOK_SECONDS = 0.3
+EARLY_START_SECONDS = 30.0
+LOOK_SECONDS = 0.15
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +88,19 @@ async def output(kube: Kube, claim: VolumeClaim, command: list[str]) -> AsyncIte
     async with contextlib.nullcontext(claim.shared) if claim.shared else SharedReader() as reader:
         name = await reader.start_once(kube, claim)
         yield read(kube, claim.namespace, name, READER, command)
+
+
+async def start_early(kube: Kube, claim: VolumeClaim) -> None:
+    """Starts the claim's shared pod beside the pod that is about to release the volume, if that one still runs.
+
+    A failure is left to the first reading, since the quota or the node may have room only after the other pod's end.
+    """
+    if claim.user is None or not _running_container(claim.user):
+        return
+    with contextlib.suppress(ApiError, CliError, TimeoutError):
+        async with asyncio.timeout(EARLY_START_SECONDS):
+            async with output(kube, replace(claim, user={**claim.user, "status": {}}), ["true"]):
+                pass
 
 
 async def _begun(blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes] | None:

@@ -82,7 +82,7 @@ def complete(api: Api, name: str) -> None:
 def copying(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     """Stands in for reading the model's volume, which needs a node."""
     copy = AsyncMock()
-    monkeypatch.setattr(hub_run, "readable", AsyncMock())
+    monkeypatch.setattr(hub_run, "_await_volume", AsyncMock())
     monkeypatch.setattr(hub_run, "_download_volume", copy)
     return copy
 

@@ -14,11 +14,14 @@ from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, Object
 
 LOOK_SECONDS = 1.0
+# For the first minute the job is polled more often, because a second is a noticeable part of a short job.
+FAST_POLLS = 240
+FAST_POLL_SECONDS = 0.25
 LOOKS_PER_LEASE = 30  # the operator's Lease is read once in so many looks at the job
 
 
 async def follow_job(retrier: OutageRetrier, job: Object, show: Callable[[Object], None]) -> Object:
-    """Calls ``show`` with the job about once a second, and returns the job once it has ended. Raises CliError if it is
+    """Calls ``show`` with the job at each poll, and returns the job once it has ended. Raises CliError if it is
     deleted before that."""
     kube = retrier.kube
     meta = job["metadata"]
@@ -26,12 +29,13 @@ async def follow_job(retrier: OutageRetrier, job: Object, show: Callable[[Object
     was_outdated = False
     while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
         show(job)
-        await asyncio.sleep(LOOK_SECONDS)
+        look = next(looks)
+        await asyncio.sleep(min(FAST_POLL_SECONDS, LOOK_SECONDS) if look < FAST_POLLS else LOOK_SECONDS)
         latest = await retrier.call(lambda: kube.get(FEDERATED_JOB, meta["name"], meta["namespace"]))
         if latest is None or latest["metadata"]["uid"] != meta["uid"]:
             raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model list` shows the rest")
         job = latest
-        if next(looks) % LOOKS_PER_LEASE == 0:
+        if look % LOOKS_PER_LEASE == 0:
             age = await describe_status_age(kube, job)
             if age and not was_outdated:
                 retrier.notify(age)

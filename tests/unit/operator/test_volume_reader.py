@@ -58,3 +58,16 @@ async def test_the_readings_of_one_download_share_a_pod(monkeypatch: pytest.Monk
             assert await volume_reader.read_files(kube, replace(claim, shared=reader), path) == b"one two"
         kube.delete.assert_not_called()
     assert (kube.create.call_count, kube.delete.call_count) == (1, 1)
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+async def test_a_pod_starts_beside_the_server_or_else_after_it(monkeypatch: pytest.MonkeyPatch, has_room: bool) -> None:
+    claim = cut_by_the_servers_end(b"one two", monkeypatch)
+    kube = AsyncMock(get=AsyncMock(return_value=running("reader")))
+    kube.create.side_effect = None if has_room else ApiError(403, "Forbidden", "exceeded quota")
+    async with volume_reader.SharedReader() as reader:
+        await volume_reader.start_early(kube, replace(claim, shared=reader))
+        assert kube.create.call_args.args[0]["spec"]["nodeName"] == "a"
+        kube.create.reset_mock(side_effect=True)
+        assert await volume_reader.read_files(kube, replace(claim, user=None, shared=reader), "history") == b"one two"
+    assert (kube.create.call_count, kube.delete.call_count) == (0 if has_room else 1, 1)

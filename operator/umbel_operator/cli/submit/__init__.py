@@ -2,7 +2,8 @@
 
 jobs        the interface that the runtime calls; start here
 submission  follows the job of `umbel submit` to its results
-creating    creates a job, and replaces an earlier one if that is allowed
+creating    creates and deletes a job
+replacing   decides whether a new job may replace an earlier job of its name
 hub_run     fills the directory of a run from the job's volume
 as_run      shows a job as `umbel run` shows a local one
 progress    shows a progress bar, for `umbel.submit`

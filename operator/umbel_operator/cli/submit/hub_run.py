@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import yaml
@@ -24,7 +24,7 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.local import RunOutputs
 from umbel.runner.reporting import write_report
 from umbel.submitting import HubPlace
-from umbel_operator import names
+from umbel_operator import names, volume_reader
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_report, job_results, job_screen, volumes
 from umbel_operator.cli.results.model import readable
@@ -63,12 +63,11 @@ def dump_manifest(job: Object) -> bytes:
 
 async def download_results(kube: Kube, job: Object, run: RunDirectory) -> RunOutputs:
     """Fills the directory for a job that has ended. May be repeated. Raises CliError, ApiError or OSError."""
-    meta = job["metadata"]
     files.replace(run.job, dump_manifest(await _with_selected_silos(kube, job)))  # it may have been edited
     _note_ending(run, job)
     if await _has_files(kube, job):
-        volume = await readable(kube, meta["namespace"], meta["name"], names.job_uid(job))
-        written = await _download_volume(kube, volume, job, run)
+        async with volume_reader.SharedReader() as reader:
+            written = await _download_volume(kube, await _await_volume(kube, job, reader), job, run)
     else:
         written = RunOutputs(model=False, best="")
         write_report(run)
@@ -81,7 +80,8 @@ async def download_retained(kube: Kube, volume: volumes.ModelVolume, run: RunDir
     run.facts.outcome = reasons.FAILED if volume.failure else reasons.COMPLETE
     run.facts.reason = volume.failure.get("reason", "")
     run.facts.warnings = [WARNINGS_ARE_GONE]
-    written = await _download_volume(kube, volume, None, run)
+    async with volumes.with_one_pod(volume) as shared:
+        written = await _download_volume(kube, shared, None, run)
     run.save()
     return written
 
@@ -130,21 +130,35 @@ async def _has_files(kube: Kube, job: Object) -> bool:
         return True
     if find(status["conditions"], reasons.FAILED)["reason"] in NEVER_STARTED:
         return False
-    every_volume = await volumes.find(kube, job["metadata"]["namespace"], job["metadata"]["name"])
-    return any(volume.uid == names.job_uid(job) for volume in every_volume)
+    return await find_volume(kube, job) is not None
 
 
-async def _download_volume(kube: Kube, found: volumes.ModelVolume, job: Object | None, run: RunDirectory) -> RunOutputs:
-    """``job``: None if it was deleted."""
-    async with volumes.with_one_pod(found) as volume:
-        log = await volumes.read_files(kube, volume, volume.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
-        files.replace(run.server_log, log)
-        if job is None:
-            _store_rows(run, await job_report.read_silos(kube, volume, None, volume.image))
-        if not load(run.job).spec.app.program:
-            return await _download_training(kube, volume, job, run)
-        if job_results.has_results(volume):
-            job_results.save(await job_results.read(kube, volume, volume.image), run.path)
+async def find_volume(kube: Kube, job: Object) -> volumes.ModelVolume | None:
+    """Returns this job's volume, and never that of an earlier job with the same name."""
+    found = await volumes.find(kube, job["metadata"]["namespace"], job["metadata"]["name"])
+    return next((volume for volume in found if volume.uid == names.job_uid(job)), None)
+
+
+async def _await_volume(kube: Kube, job: Object, reader: volume_reader.SharedReader) -> volumes.ModelVolume:
+    """Returns an ended job's volume once its server has stopped. The reading pod starts in the meantime."""
+    if volume := await find_volume(kube, job):
+        await volume_reader.start_early(kube, await volumes.claim(kube, replace(volume, reader=reader), volume.image))
+    meta = job["metadata"]
+    return replace(await readable(kube, meta["namespace"], meta["name"], names.job_uid(job)), reader=reader)
+
+
+async def _download_volume(
+    kube: Kube, volume: volumes.ModelVolume, job: Object | None, run: RunDirectory
+) -> RunOutputs:
+    """Copies the log and the results into the directory. ``job`` is None if it was deleted."""
+    log = await volumes.read_files(kube, volume, volume.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
+    files.replace(run.server_log, log)
+    if job is None:
+        _store_rows(run, await job_report.read_silos(kube, volume, None, volume.image))
+    if not load(run.job).spec.app.program:
+        return await _download_training(kube, volume, job, run)
+    if job_results.has_results(volume):
+        job_results.save(await job_results.read(kube, volume, volume.image), run.path)
     write_report(run)
     return RunOutputs(model=False, best="")
 

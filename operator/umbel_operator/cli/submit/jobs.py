@@ -21,7 +21,7 @@ from umbel_operator.cli.outage_retrier import OutageRetrier
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.status_age import describe_status_age
-from umbel_operator.cli.submit import creating
+from umbel_operator.cli.submit import creating, replacing
 from umbel_operator.cli.submit.blocking import BlockingHub
 from umbel_operator.cli.submit.hub_run import HubRun, download_results, dump_manifest, tie_to_job
 from umbel_operator.cli.submit.progress import JobProgress
@@ -67,11 +67,11 @@ class HubJobs:
         return JobOnHub(self._hub, self._hub.call(find))
 
     def check_name(self, name: str, namespace: str | None, *, replace: bool) -> None:
-        self._hub.call(lambda kube: creating.find_replaceable(kube, name, namespace, replace=replace))
+        self._hub.call(lambda kube: replacing.find_replaceable(kube, name, namespace, replace=replace))
 
     def start(self, manifest: Object, namespace: str | None, run: RunDirectory, *, replace: bool) -> None:
         async def start(kube: Kube) -> None:
-            job = await creating.replace_job(kube, manifest, namespace, replace=replace)
+            job = await replacing.replace_job(kube, manifest, namespace, replace=replace)
             tie_to_job(run, job, kube, self._hub.kubeconfig)
 
         self._hub.call(start)

@@ -98,6 +98,5 @@ def _read_final_status(run: RunDirectory, job: Object | None) -> Status:
 
 def _describe_leftovers(earlier: list[volumes.ModelVolume], place: HubPlace) -> str:
     count = "1 volume" if len(earlier) == 1 else f"{len(earlier)} volumes"
-    command = f"umbel model remove {place.name} -n {place.namespace} --uid {earlier[0].uid[:8]}"
-    others = "" if len(earlier) == 1 else " the oldest, and `umbel model list` has the others' uids"
-    return f"earlier jobs named {place.name} have left {count} on the hub; `{command}` removes{others or ' it'}"
+    command = f"umbel model prune {place.name} -n {place.namespace}"
+    return f"earlier jobs named {place.name} have left {count} on the hub; `{command}` frees the space of yours"

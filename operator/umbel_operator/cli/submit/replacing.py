@@ -1,0 +1,149 @@
+"""Decides whether `umbel submit` may delete the job that has the new job's name, and replaces that job."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from umbel.common.failure import bounded
+from umbel.errors import CliError
+from umbel.report.units import quoted, short
+from umbel.submitting import find_run
+from umbel_operator import names
+from umbel_operator.cli.overview import job_state
+from umbel_operator.cli.results import job_report, volumes
+from umbel_operator.cli.submit import creating
+from umbel_operator.cli.submit.hub_run import find_volume
+from umbel_operator.hub import reasons
+from umbel_operator.hub.planning import earlier_job
+from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
+
+ENDED = (reasons.COMPLETE, reasons.FAILED)
+# States in which no round can open without a further step of the operator, so an outdated status hides no round.
+HELD_BY_OPERATOR = ("Pending", reasons.STARTING, reasons.WAITING_FOR_ENDPOINT, *reasons.WAITS)
+READ_SECONDS = 20.0  # a volume that cannot be read within this time is kept
+
+
+async def replace_job(kube: Kube, manifest: Object, namespace: str | None, *, replace: bool) -> Object:
+    """Creates the job, after deleting the job that `find_replaceable` returns. Raises CliError or ApiError."""
+    job = await creating.complete_manifest(kube, manifest, namespace)
+    meta = job["metadata"]
+    # A manifest copied from a colleague's job would otherwise let that colleague replace the new job.
+    caller = await creating.find_caller(kube)
+    if caller and _submitter_of(job) != caller:
+        click.echo(f"the manifest names {_submitter_of(job)} in {names.SUBMITTER}; submitting as {caller}", err=True)
+        meta["annotations"][names.SUBMITTER] = caller
+    await creating.create_as_dry_run(kube, job)  # a job that the hub rejects must not cost the earlier job
+    name = meta.get("name")
+    earlier = await find_replaceable(kube, name, meta["namespace"], replace=replace) if name else None
+    if earlier is None:
+        return await kube.create(job)
+
+    owner = _submitter_of(earlier)
+    whose = f" of {bounded(owner)}" if owner not in ("", caller) else ""
+    click.echo(f"deleting the earlier job {name}{whose}, which is {job_state(earlier)}", err=True)
+    has_started = await _may_have_started(kube, earlier)
+    await creating.delete_job(kube, name, meta["namespace"], earlier["metadata"]["uid"])
+    if not has_started:
+        await _remove_unused_volume(kube, earlier)  # first, because the new volume may need its share of a quota
+    return await kube.create(job)
+
+
+async def find_replaceable(kube: Kube, name: str, namespace: str | None, *, replace: bool) -> Object | None:
+    """Returns the job that has this name now, if there is one.
+
+    Raises:
+        CliError: ``replace`` is false, and the job is not the caller's, has not ended, has results that nobody has
+            fetched, or is needed by an unfinished job.
+    """
+    namespace = creating.choose_namespace(kube, namespace)
+    job = await kube.get(FEDERATED_JOB, creating.checked_name("metadata.name", name), namespace)
+    if job is None or replace or "deletionTimestamp" in job["metadata"]:
+        return job
+    objection = (
+        _check_owner(job, await creating.find_caller(kube))
+        or _check_fetched(job)
+        or _check_dependents(job, await kube.list(FEDERATED_JOB, namespace))
+    )
+    if objection:
+        raise CliError(f"metadata.name: the hub has a job {name} that {objection}, or delete it with --replace")
+    return job
+
+
+def _annotation(job: Object, key: str) -> str:
+    return str((job["metadata"].get("annotations") or {}).get(key, ""))
+
+
+def _submitter_of(job: Object) -> str:
+    return _annotation(job, names.SUBMITTER)
+
+
+def _check_owner(job: Object, caller: str) -> str:
+    """Returns an objection and its remedy unless the job is known to be the caller's."""
+    owner = _submitter_of(job)
+    if owner:
+        return "" if owner == caller else f"{bounded(owner)} has submitted; give your job another name"
+    # On a hub that does not tell users their names, the run directory is the only evidence.
+    if not caller and find_run(job["metadata"]["name"], names.job_uid(job)):
+        return ""
+    return "names no submitter, and may be another user's; give your job another name"
+
+
+def _check_fetched(job: Object) -> str:
+    """Returns an objection and its remedy unless the job has ended and its results were fetched."""
+    meta = job["metadata"]
+    state = job_state(job)
+    if state not in ENDED:
+        fault = f"has not ended ({state})"
+    elif _annotation(job, names.FETCHED) != names.job_uid(job):  # a mark copied from another job has another uid
+        fault = f"is {state}, and whose results `umbel submit` has not fetched"
+    else:
+        return ""
+    if run := find_run(meta["name"], names.job_uid(job)):
+        return f"{fault}; take it up with `umbel submit --resume {quoted(short(run))}`"
+    return f"{fault}; see it with `umbel status {meta['name']} -n {meta['namespace']}`"
+
+
+def _check_dependents(job: Object, others: list[Object]) -> str:
+    """Returns an objection and its remedy if an unfinished job continues from this job."""
+    for other in others:
+        recorded = earlier_job.recorded(other)
+        if recorded:
+            continues = recorded["uid"] == names.job_uid(job)
+        else:
+            continues = other["spec"].get("continueFrom") == job["metadata"]["name"]
+        if continues and job_state(other) not in ENDED:
+            name = other["metadata"]["name"]
+            owner = bounded(_submitter_of(other)) or "an unknown user"
+            return f"the unfinished job {name} of {owner} continues from; wait for {name}, give your job another name"
+    return ""
+
+
+async def _may_have_started(kube: Kube, job: Object) -> bool:
+    """Whether the job's volume may hold a round or a result. In doubt, the answer is yes."""
+    status = job.get("status") or {}
+    state = job_state(job)
+    has_results = any(status.get(field) for field in ("history", "model", "initialMetrics"))
+    if has_results or (status.get("round") or {}).get("number") or state in (reasons.TRAINING, reasons.COMPLETE):
+        return True
+    if state in HELD_BY_OPERATOR:
+        return False
+    # A server trains on while the operator is down or cannot reach it, so only the volume can tell.
+    try:
+        async with asyncio.timeout(READ_SECONDS):
+            volume = await find_volume(kube, job)
+            paths = (job_report.HISTORY, job_report.INITIAL)
+            return volume is not None and bool(await volumes.read_files(kube, volume, volume.image, *paths))
+    except (ApiError, CliError, TimeoutError):
+        return True
+
+
+async def _remove_unused_volume(kube: Kube, deleted: Object) -> None:
+    """Removes the volume of a deleted job that had not started. A failure does not stop the submission."""
+    try:
+        volume = await find_volume(kube, deleted)
+        if volume is not None and not volume.has_final_model:
+            await kube.delete(PVC, volume.name, volume.namespace)
+    except ApiError as error:
+        click.echo(f"the earlier job's unused volume was not removed: {error}", err=True)

@@ -1,0 +1,192 @@
+"""Which jobs and volumes `umbel submit` deletes, and which job it marks as fetched.
+
+The API server is in memory, and a mock reads the volumes.
+"""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+import yaml
+from commands import umbel
+from unit.operator.api_fake import Api
+
+from umbel import Job
+from umbel.errors import CliError
+from umbel_operator import names, volume_reader
+from umbel_operator.conditions import Condition, merge
+from umbel_operator.kube import ApiError, Kube, Object
+
+JOB = "FederatedJob"
+VOLUME = "PersistentVolumeClaim"
+
+
+def status_of(state: str, rounds: int = 0) -> Object:
+    has_ended = state in ("Complete", "Failed")
+    condition = Condition(state, "True", "Ended") if has_ended else Condition("Progressing", "True", state)
+    return {"conditions": merge((), [condition], 1, 1e9), "round": {"number": rounds, "total": 10}}
+
+
+class Hub(Api):
+    """Gives the jobs the uids 1, 2 and so on. Each job gets a volume, and at once the status ``next_status``."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.access = SimpleNamespace(namespace="lab", server="https://hub.example.org", context="hub")
+        self.close = AsyncMock()
+        self.read_files = AsyncMock(return_value=b"")
+        self.user = "ada"
+        self.rejects_jobs = False
+        self.next_status = status_of("Failed", rounds=3)
+        self._uids = map(str, itertools.count(1))
+
+    async def request(self, method: str, path: str, **_: Any) -> Object:
+        if path.endswith("federatedjobs") and self.rejects_jobs:
+            raise ApiError(422, "Invalid", "the job is invalid")
+        if path.endswith("selfsubjectreviews") and not self.user:
+            raise ApiError(403, "Forbidden", "no reviews")
+        return {"status": {"userInfo": {"username": self.user}}}
+
+    async def create(self, job: Object) -> Object:
+        await self.request("POST", "federatedjobs")
+        assert "study" not in self.names(JOB)
+        uid = next(self._uids)
+        self.put(VOLUME, uid, "lab", labels={names.COMPONENT: "model", names.JOB: "study", names.JOB_UID: uid})
+        fields = {"apiVersion": job["apiVersion"], "spec": job["spec"], "status": self.next_status}
+        return self.put(JOB, "study", "lab", meta=job["metadata"] | {"uid": uid}, **fields)
+
+    @property
+    def study(self) -> Object:
+        return self.one(JOB, "study")["metadata"]
+
+
+@pytest.fixture
+def hub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hub:
+    hub = Hub()
+    monkeypatch.setattr(Kube, "from_kubeconfig", lambda *_: hub)
+    monkeypatch.setattr(volume_reader, "read_files", hub.read_files)
+    monkeypatch.chdir(tmp_path)
+    Path("job.yaml").write_text(Job("client:app", name="study", image="registry.example.org/study:1").yaml())
+    return hub
+
+
+def submit(*options: str) -> str:
+    """Returns the command's messages. The jobs fail after some rounds, so that there is no model file to fetch."""
+    return umbel("submit", ".", "--context=hub", *options, fails=True)
+
+
+def test_an_own_fetched_job_is_replaced_and_keeps_its_volume(hub: Hub) -> None:
+    submit()
+    assert "`umbel model prune study -n lab`" in submit()
+    assert (hub.study["uid"], hub.names(VOLUME)) == ("2", ["1", "2"])
+
+
+@pytest.mark.parametrize(
+    ("owner", "caller", "message"),
+    [("ada", "grace", "ada has submitted"), ("ada", "", "ada has submitted"), ("", "grace", "names no submitter")],
+)
+def test_another_users_job_goes_only_with_replace(hub: Hub, owner: str, caller: str, message: str) -> None:
+    hub.user = owner
+    submit()
+    hub.user = caller
+    assert message in submit()
+    assert hub.study["uid"] == "1"
+    submit("--replace")
+    assert (hub.study["uid"], hub.names(VOLUME)) == ("2", ["1", "2"])
+
+
+def test_without_user_names_the_run_directory_shows_the_owner(hub: Hub) -> None:
+    hub.user = ""
+    submit()
+    submit()
+    Path("runs").rename("elsewhere")
+    assert "names no submitter" in submit()
+    assert hub.study["uid"] == "2"
+
+
+def test_a_copied_manifest_takes_over_neither_the_owner_nor_the_fetched_mark(hub: Hub) -> None:
+    manifest = yaml.safe_load(Path("job.yaml").read_text())
+    manifest["metadata"]["annotations"] = {names.SUBMITTER: "grace", names.FETCHED: "7"}
+    Path("job.yaml").write_text(yaml.safe_dump(manifest))
+    hub.read_files.side_effect = CliError("no pod")
+    assert "submitting as ada" in submit()
+    assert "has not fetched" in submit()
+    hub.user = "grace"
+    assert "ada has submitted" in submit()
+
+
+@pytest.mark.parametrize(
+    ("status", "is_needed"),
+    [
+        ({}, True),
+        (status_of("WaitingForApproval") | {"continues": {"name": "study", "uid": "1"}}, True),
+        (status_of("Training") | {"continues": {"name": "study", "uid": "0"}}, False),
+        (status_of("Complete") | {"continues": {"name": "study", "uid": "1"}}, False),
+    ],
+)
+def test_a_job_stays_while_an_unfinished_job_continues_from_it(hub: Hub, status: Object, is_needed: bool) -> None:
+    submit()
+    meta = {"annotations": {names.SUBMITTER: "grace"}}
+    hub.put(JOB, "longer", "lab", meta=meta, spec={"continueFrom": "study"}, status=status)
+    assert ("the unfinished job longer of grace continues from" in submit()) == is_needed
+    assert hub.study["uid"] == ("1" if is_needed else "2")
+
+
+def test_a_running_job_stays_even_with_a_fetched_mark(hub: Hub) -> None:
+    submit()
+    hub.one(JOB, "study")["status"] = status_of("Training", rounds=3)
+    assert "has not ended (Training)" in submit()
+    assert hub.study["uid"] == "1"
+
+
+def test_a_job_counts_as_fetched_only_after_the_download(hub: Hub) -> None:
+    hub.read_files.side_effect = CliError("no pod")
+    assert "its results were not fetched: no pod" in submit("--out=first")
+    assert "has not fetched" in submit()
+    hub.read_files.side_effect = None
+    umbel("submit", "--resume=first", fails=True)
+    assert hub.study["annotations"][names.FETCHED] == "1"
+
+
+def test_a_rejected_job_does_not_cost_the_earlier_one(hub: Hub) -> None:
+    submit()
+    hub.rejects_jobs = True
+    assert "the job is invalid" in submit("--replace")
+    assert hub.study["uid"] == "1"
+
+
+def test_resume_does_not_take_a_later_job_of_the_same_name(hub: Hub) -> None:
+    hub.read_files.side_effect = CliError("no pod")
+    submit("--out=first")
+    submit("--replace")
+    hub.read_files.side_effect = None
+    assert "study: was deleted" in umbel("submit", "--resume=first", fails=True)
+    assert names.FETCHED not in hub.study["annotations"]
+
+
+@pytest.mark.parametrize(
+    ("status", "history", "is_kept"),
+    [
+        ({}, b"", False),
+        (status_of("WaitingForApproval"), CliError("no pod"), False),
+        (status_of("WaitingForSilos"), b"", False),
+        (status_of("Failed"), b"", False),
+        (status_of("WaitingForSilos"), b'{"round": 1}', True),  # the status is outdated
+        (status_of("Suspended"), CliError("no pod"), True),
+        (status_of("WaitingForApproval", rounds=2), b"", True),
+        (status_of("Training"), b"", True),
+        (status_of("Complete"), b"", True),  # an evaluation has no rounds
+    ],
+)
+def test_only_a_job_that_never_started_loses_its_volume(hub: Hub, status: Object, history: Any, is_kept: bool) -> None:
+    submit()
+    submit()
+    hub.one(JOB, "study")["status"] = status
+    hub.read_files.side_effect = itertools.chain([history], itertools.repeat(b""))
+    submit("--replace")
+    assert hub.names(VOLUME) == (["1", "2", "3"] if is_kept else ["1", "3"])
