@@ -1,12 +1,12 @@
-"""The time from one changed line to the job's model and report, on the demo: `umbel submit`, beside the six commands
-that an earlier commit needs.
+"""The time that `umbel submit` takes from one changed line to the model and report, on the demo, compared with an
+earlier commit (0.8.0 or later).
 
     make demo && . runs/demo/env
     python benchmarks/edit_to_result.py COMMIT [--repeat N]
 
 It needs root, as every build in the demo does. The job is the demo's own NumPy script. Each version has a copy of it,
 for which it writes its own Containerfile. A first pass, which is not counted, fills the builder's cache. Then the
-versions take turns, and the figures are medians. Only the commands are the earlier commit's: both versions use the
+versions take turns, and the figures are medians. Only the command is the earlier commit's: both versions use the
 demo's hub, silos and client image.
 """
 
@@ -20,7 +20,6 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
 from pathlib import Path
 
 from against_release import ROOT, checkout
@@ -29,39 +28,22 @@ DEMO = ROOT / "hack/demo"
 PACKAGES = ("runtime", "operator")
 UMBEL = (sys.executable, "-m", "umbel")
 
-Command = Sequence[str]
-
-
-def six_commands(name: str, push: Command) -> list[Command]:
-    return [
-        (*UMBEL, "build", name, *push),
-        ("kubectl", "delete", "federatedjob", name, "--ignore-not-found"),
-        ("kubectl", "apply", "-f", f"{name}/job.yaml"),
-        (*UMBEL, "status", name, "--wait"),
-        (*UMBEL, "model", "get", name),
-        (*UMBEL, "model", "report", name),
-    ]
-
-
-def one_command(name: str, push: Command) -> list[Command]:
-    return [(*UMBEL, "submit", name, *push)]
-
 
 def write_job(folder: Path) -> None:
     shutil.copytree(DEMO / "training", folder, ignore=shutil.ignore_patterns("Containerfile"))
     (folder / "job.yaml").write_text((DEMO / "training.yaml").read_text().replace("demo-training", folder.name))
 
 
-def measure(job: Path, commands: Sequence[Command], sources: Path) -> float:
-    """Changes a line of the job's script, and returns the seconds that the commands then take."""
+def measure(job: Path, sources: Path) -> float:
+    """Changes a line of the job's script, and returns the seconds that `umbel submit` then takes."""
     with (job / "train.py").open("a") as script:
         script.write(f"# changed at {time.time()}\n")
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(str(sources / package) for package in PACKAGES)}
+    command = [*UMBEL, "submit", job.name, "--push", f"{os.environ['REGISTRY']}/{job.name}", "--plain-http"]
     began = time.monotonic()
-    for command in commands:
-        done = subprocess.run(command, cwd=job.parent, env=environment, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise SystemExit(f"{' '.join(command)} has failed:\n{done.stdout}{done.stderr}")
+    done = subprocess.run(command, cwd=job.parent, env=environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"{' '.join(command)} has failed:\n{done.stdout}{done.stderr}")
     return time.monotonic() - began
 
 
@@ -80,23 +62,20 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as temporary:
         home = Path(temporary)
         checkout(options.commit, home, PACKAGES)
-        versions = {"loop-before": (six_commands, home), "loop-now": (one_command, ROOT)}
+        versions = {"loop-before": home, "loop-now": ROOT}
         seconds: dict[str, list[float]] = {name: [] for name in versions}
-        for name, (_, sources) in versions.items():
+        for name, sources in versions.items():
             write_job(home / name)
             subprocess.run([sys.executable, "-m", "compileall", "-q", *PACKAGES], cwd=sources, check=True)
         try:
             for _ in range(1 + options.repeat):
-                for name, (commands, sources) in versions.items():
-                    push = ("--push", f"{os.environ['REGISTRY']}/{name}", "--plain-http")
-                    seconds[name].append(measure(home / name, commands(name, push), sources))
+                for name, sources in versions.items():
+                    seconds[name].append(measure(home / name, sources))
         finally:
             for name in versions:
                 remove_from_hub(name)
     before, now = (statistics.median(passes[1:]) for passes in seconds.values())
-    print(
-        f"| six commands, s | `umbel submit`, s | × |\n|---|---|---|\n| {before:.1f} | {now:.1f} | {now / before:.2f} |"
-    )
+    print(f"| {options.commit}, s | now, s | × |\n|---|---|---|\n| {before:.1f} | {now:.1f} | {now / before:.2f} |")
 
 
 if __name__ == "__main__":

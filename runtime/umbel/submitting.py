@@ -11,11 +11,10 @@ from abc import ABC, abstractmethod
 from dataclasses import asdict, dataclass
 from importlib.metadata import entry_points
 from pathlib import Path
-from typing import Any, Protocol, Self
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 import yaml
 
-from umbel.api import Run, check_not_importing, open_job
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import Fault, FederatedJob, JobError, resolve
@@ -25,6 +24,9 @@ from umbel.runner.directory import RUNS, RunDirectory
 from umbel.runner.local import RunOutputs
 from umbel.runner.progress import Presenter
 from umbel.runner.supervisor import RunResult
+
+if TYPE_CHECKING:
+    from umbel.api import Run
 
 ENTRY_POINTS = "umbel.hub"
 
@@ -166,6 +168,8 @@ def submit(
         'study'
         >>> run = job.wait()  # doctest: +SKIP
     """
+    from umbel.api import check_not_importing, open_job  # imports the simulator, which the command does not need
+
     check_not_importing("umbel.submit")
     loaded, path, text = open_job(job)
     resolve(loaded)

@@ -160,13 +160,14 @@ def check_an_authors_loop(shell: Shell) -> None:
     text = code.read_text()
     uid, image = shell.run(job).split()
 
+    assert "has submitted" in shell.attempt(submit).stdout  # the job is the administrator's
     code.write_text(f"import no_such_package\n{text}")
-    assert shell.attempt(submit).returncode == 2
+    assert shell.attempt(f"{submit} --replace").returncode == 2
     assert shell.run(job).split() == [uid, image]
 
     code.write_text(f"{text}# one changed line\n")
     readers = count_reading_pods(shell)
-    said = shell.run(f"{submit} --out runs/edited")
+    said = shell.run(f"{submit} --replace --out runs/edited")
     assert "earlier jobs named penguins have left 1 volume" in said
     assert "warning" not in said
     assert count_reading_pods(shell) == readers + 1

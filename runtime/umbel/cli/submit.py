@@ -17,6 +17,7 @@ from umbel.cli.build import build_options
 from umbel.cli.options import OUT, Manifest
 from umbel.cli.run_console import choose_presenter, describe_run, print_outcome
 from umbel.common import exit_codes
+from umbel.common.imports import without_collection
 from umbel.errors import CliError
 from umbel.images import recipe
 from umbel.images.building import build_image, is_up_to_date
@@ -100,7 +101,8 @@ def submit_command(
     if build is not None and not forget_options:
         build = with_remembered(job, build)
     _check_out(out)
-    hub = connect(kubeconfig, context)
+    with without_collection():  # this imports the control plane
+        hub = connect(kubeconfig, context)
     metadata = mapping(job)["metadata"]
     namespace = _choose_namespace(namespace, metadata.get("namespace"))
     if metadata.get("name"):  # else the hub generates one

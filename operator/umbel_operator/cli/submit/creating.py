@@ -1,4 +1,4 @@
-"""Creates, marks and deletes FederatedJobs for their authors."""
+"""Creates and deletes FederatedJobs for their authors."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import re
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel_operator import names
+from umbel_operator.cli.job_marks import find_caller
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
 
 # A manifest that was read from a cluster has these fields. The API server sets them anew.
@@ -26,18 +27,6 @@ async def complete_manifest(kube: Kube, manifest: Object, namespace: str | None)
     }
 
 
-async def mark_as_fetched(kube: Kube, job: Object) -> None:
-    """Lets the next `umbel submit` replace this job."""
-    meta = job["metadata"]
-    body = {"metadata": {"uid": meta["uid"], "annotations": {names.FETCHED: names.job_uid(job)}}}
-    try:
-        await kube.patch(FEDERATED_JOB, meta["name"], meta["namespace"], body)
-    except ApiError as error:
-        # The job was replaced meanwhile, or may not be changed. Without the mark, the next one needs --replace.
-        if error.status not in (403, 409, 422):
-            raise
-
-
 async def delete_job(kube: Kube, name: str, namespace: str, uid: str) -> None:
     """Deletes the job with this uid, and waits until the operator has removed its clients and let it go."""
     await kube.delete(FEDERATED_JOB, name, namespace, uid=uid)
@@ -54,18 +43,6 @@ async def create_as_dry_run(kube: Kube, job: Object) -> None:
     except ApiError as error:
         if error.status != 409:
             raise
-
-
-async def find_caller(kube: Kube) -> str:
-    """Returns the caller's user name, or "" if the API server does not tell it."""
-    review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
-    try:
-        answer = await kube.request("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", body=review)
-    except ApiError as error:
-        if error.status not in (403, 404):
-            raise
-        return ""
-    return str(answer["status"]["userInfo"]["username"])
 
 
 def choose_namespace(kube: Kube, namespace: str | None) -> str:

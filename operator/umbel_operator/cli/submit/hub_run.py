@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 import yaml
 
-from umbel.api import Run
 from umbel.common import files, kept_log, silo_rows
 from umbel.common.failure import bounded
 from umbel.job import load
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.preparation import KEPT
 from umbel.manifest.yaml_io import Dumper
-from umbel.report import notebook
 from umbel.report.energy.settings import read as read_energy
 from umbel.report.page import render
 from umbel.report.units import as_best
@@ -34,14 +32,6 @@ from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 NEVER_STARTED = (reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.DEADLINE_EXCEEDED)  # unless a round says otherwise
 WARNINGS_ARE_GONE = "the job was deleted before its results were fetched, so its warnings are unknown"
-
-
-@dataclass(frozen=True)
-class HubRun(Run):
-    """The result of a job on a hub. A notebook displays the hub's report, since the silos' files are not here."""
-
-    def _repr_html_(self) -> str:
-        return notebook.embedded(self.report.read_text("utf-8")) if self.report.exists() else ""
 
 
 def tie_to_job(run: RunDirectory, job: Object, kube: Kube, kubeconfig: Path | None) -> None:

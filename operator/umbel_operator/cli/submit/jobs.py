@@ -7,8 +7,8 @@ import math
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from umbel.api import Run
 from umbel.errors import CliError
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.local import RunOutputs
@@ -23,12 +23,15 @@ from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.cli.submit import creating, replacing
 from umbel_operator.cli.submit.blocking import BlockingHub
-from umbel_operator.cli.submit.hub_run import HubRun, download_results, dump_manifest, tie_to_job
+from umbel_operator.cli.submit.hub_run import download_results, dump_manifest, tie_to_job
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.cli.submit.submission import follow_to_results
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
 from umbel_operator.kube.kubeconfig import AccessError
+
+if TYPE_CHECKING:
+    from umbel.api import Run
 
 
 class WaitTimeoutError(CliError, TimeoutError):
@@ -94,6 +97,8 @@ class JobOnHub(SubmittedJob):
         return f"<SubmittedJob {self.namespace}/{self.name}>"
 
     def wait(self, *, out: str | Path | None = None, quiet: bool = False, timeout: float | None = None) -> Run:
+        from umbel_operator.cli.submit.run_object import HubRun
+
         if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
             raise CliError(f"timeout: {timeout!r} is not a positive number; pass seconds, or None for no limit")
         self._open_earlier_results(out)  # refuses now, and not after days

@@ -11,6 +11,7 @@ from umbel.errors import CliError
 from umbel.report.units import quoted, short
 from umbel.submitting import find_run
 from umbel_operator import names
+from umbel_operator.cli.job_marks import find_caller
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_report, volumes
 from umbel_operator.cli.submit import creating
@@ -30,7 +31,7 @@ async def replace_job(kube: Kube, manifest: Object, namespace: str | None, *, re
     job = await creating.complete_manifest(kube, manifest, namespace)
     meta = job["metadata"]
     # A manifest copied from a colleague's job would otherwise let that colleague replace the new job.
-    caller = await creating.find_caller(kube)
+    caller = await find_caller(kube)
     if caller and _submitter_of(job) != caller:
         click.echo(f"the manifest names {_submitter_of(job)} in {names.SUBMITTER}; submitting as {caller}", err=True)
         meta["annotations"][names.SUBMITTER] = caller
@@ -62,7 +63,7 @@ async def find_replaceable(kube: Kube, name: str, namespace: str | None, *, repl
     if job is None or replace or "deletionTimestamp" in job["metadata"]:
         return job
     objection = (
-        _check_owner(job, await creating.find_caller(kube))
+        _check_owner(job, await find_caller(kube))
         or _check_fetched(job)
         or _check_dependents(job, await kube.list(FEDERATED_JOB, namespace))
     )

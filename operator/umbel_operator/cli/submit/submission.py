@@ -19,9 +19,9 @@ from umbel.runner.supervisor import RunResult
 from umbel.submitting import HubPlace, JobGone
 from umbel_operator import names
 from umbel_operator.cli.following import follow_job
+from umbel_operator.cli.job_marks import mark_as_fetched
 from umbel_operator.cli.outage_retrier import RECOVERY_SECONDS, OutageRetrier
 from umbel_operator.cli.results import job_screen, volumes
-from umbel_operator.cli.submit import creating
 from umbel_operator.cli.submit.as_run import JobAsRun, to_status
 from umbel_operator.cli.submit.hub_run import download_results, download_retained
 from umbel_operator.hub import reasons
@@ -48,7 +48,7 @@ async def follow_to_results(kube: Kube, run: RunDirectory, presenter: Presenter)
             written = await retrier.call(partial(download_results, kube, job, run), uses_pods=True)
         except CliError as error:
             raise CliError(f"{place.name}: {job_screen.headline(job)}\nits results were not fetched: {error}") from None
-        await retrier.call(partial(creating.mark_as_fetched, kube, job))
+        await retrier.call(partial(mark_as_fetched, kube, job))
     status = _read_final_status(run, job)
     presenter.show(status)
     earlier = [volume for volume in every_volume if volume.uid != run.facts.uid and not volume.removing]
