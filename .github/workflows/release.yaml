@@ -1,7 +1,7 @@
 # Publishes wheels, images and charts for a tag like v0.8.0. This workflow has never run: actionlint has checked it.
 #
-# It needs the variable REGISTRY, where images and charts go, like registry.example.org/fl. The forge's own registry takes
-# the workflow's token. Only another one needs the secrets REGISTRY_USER and REGISTRY_PASSWORD.
+# Images and charts go to ghcr.io/OWNER, with the workflow's token. To use another registry, set the repository variable
+# REGISTRY, like registry.example.org/fl, and the secrets REGISTRY_USER and REGISTRY_PASSWORD.
 # The wheels, charts and bills of materials are also attached to the tag's release on GitHub.
 name: release
 
@@ -17,10 +17,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     env:
-      PYTHON: python # that of setup-python, not the system's
+      PYTHON: python # the one from setup-python, not the system's
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
+      - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes and Helm
@@ -35,8 +36,6 @@ jobs:
       contents: write
       packages: write
       id-token: write # cosign signs with the identity of this workflow, and needs no key
-    env:
-      REGISTRY: ${{ vars.REGISTRY }}
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
@@ -47,9 +46,19 @@ jobs:
             echo "The tag is $GITHUB_REF_NAME, but pyproject.toml has version $version." >&2
             exit 1
           fi
-      - name: Check that a registry is named
-        if: env.REGISTRY == ''
-        run: echo "Set the variable REGISTRY, as the section Releases of CONTRIBUTING.md says." >&2 && exit 1
+      - name: Choose the registry
+        env:
+          OVERRIDE: ${{ vars.REGISTRY }}
+          HAS_LOGIN: ${{ secrets.REGISTRY_USER != '' && secrets.REGISTRY_PASSWORD != '' }}
+        run: |
+          owner=$(echo "$GITHUB_REPOSITORY_OWNER" | tr '[:upper:]' '[:lower:]')
+          registry=${OVERRIDE:-ghcr.io/$owner}
+          # The workflow's token must never be sent to another registry.
+          if [ "${registry%%/*}" != ghcr.io ] && [ "$HAS_LOGIN" != true ]; then
+            echo "REGISTRY is $registry, so set the secrets REGISTRY_USER and REGISTRY_PASSWORD." >&2
+            exit 1
+          fi
+          echo "REGISTRY=$registry" >> "$GITHUB_ENV"
       - uses: azure/setup-helm@v4
       - name: Log in to the registry
         env:

@@ -1,4 +1,4 @@
-# The parts of `make test-all`, side by side. This workflow has never run: actionlint has checked it.
+# Runs the suites of `make test-all` in parallel. This workflow has never run: actionlint has checked it.
 name: tests
 
 on:
@@ -16,7 +16,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  PYTHON: python # that of setup-python, not the system's
+  PYTHON: python # the one from setup-python, not the system's
 
 jobs:
   light:
@@ -44,7 +44,7 @@ jobs:
     name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # A new version of a dependency is news, and no reason to block a change or a release.
+    # A new release of a dependency should not block a change.
     continue-on-error: ${{ matrix.target == 'test-newest' }}
     strategy:
       fail-fast: false
@@ -69,6 +69,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
+      - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: .ci/leaves-nothing make ${{ matrix.target }}
@@ -85,6 +86,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
+      - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes, Helm, Apptainer and podman

@@ -30,7 +30,6 @@ REGISTRIES = tuple(
         ("pypi", "org"),
         ("pythonhosted", "org"),
         ("download", "pytorch", "org"),
-        ("ghcr", "io"),
         ("docker", "io"),
         ("quay", "io"),
         ("gcr", "io"),
