@@ -10,6 +10,8 @@ import pytest
 from umbel_cluster import images
 from umbel_cluster.cluster import Cluster
 
+from .registry import Registry
+from .release import published
 from .two_clusters import ROOT, TROUBLED, Federation
 
 
@@ -41,3 +43,10 @@ def troubled(cluster_a: Cluster, cluster_b: Cluster) -> str:
     for each in (cluster_a, cluster_b):
         each.import_image(archive)
     return images.reference(TROUBLED)
+
+
+@pytest.fixture(scope="session")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Registry]:
+    """A registry with the output of one `make release`."""
+    with published(tmp_path_factory.mktemp("release")) as registry:
+        yield registry

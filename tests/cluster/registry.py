@@ -7,7 +7,7 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from process.harness import wait_for
@@ -17,7 +17,7 @@ from umbel_cluster.processes import mortal
 from umbel_cluster.tools import built, cache
 
 USER, PASSWORD = "ada", "s3cret-of-ada"
-SERVE = ["docker-registry", "serve", "config"]
+SERVE = ["docker-registry", "serve"]
 
 
 @dataclass(frozen=True)
@@ -25,6 +25,15 @@ class Registry:
     host: str
     environment: dict[str, str]
     folder: Path
+    config: str = "config"  # the settings file, in ``folder``
+
+    def without_password(self) -> Registry:
+        """Returns a view with no logins, whose `served_in` and `served_by` serve the same images to anybody."""
+        settings = json.loads((self.folder / self.config).read_text())
+        (self.folder / "public").write_text(json.dumps(settings | {"auth": {}}))
+        (no_logins := self.folder / "no-logins.json").write_text("{}")
+        logins = dict.fromkeys(("REGISTRY_AUTH_FILE", "HELM_REGISTRY_CONFIG"), str(no_logins))
+        return replace(self, environment=self.environment | logins, config="public")
 
     def attempt(self, *command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(command, env=self.environment | variables, input="", capture_output=True, text=True)
@@ -43,7 +52,7 @@ class Registry:
 
     def served_by(self, prefix: list[str], name: str) -> contextlib.AbstractContextManager[None]:
         """Serves the same images in the network that ``prefix`` enters. ``name``: of the log."""
-        return _serving(self.folder, self.folder / f"{name}.log", [*prefix, *SERVE])
+        return _serving(self.folder, self.folder / f"{name}.log", [*prefix, *SERVE, self.config])
 
 
 @contextlib.contextmanager
@@ -71,7 +80,7 @@ def running(folder: Path, auth: dict[str, object] | None = None) -> Iterator[Reg
         "auth": {"htpasswd": {"realm": "test", "path": "users"}} if auth is None else auth,
     }
     (folder / "config").write_text(json.dumps(config))
-    with _serving(folder, folder / "log", SERVE):
+    with _serving(folder, folder / "log", [*SERVE, "config"]):
         yield Registry(host, _environment(folder), folder)
 
 

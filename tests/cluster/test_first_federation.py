@@ -12,7 +12,6 @@ import contextlib
 import json
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -27,12 +26,11 @@ import yaml
 from clusters import running
 from process.harness import wait_for
 from safetensors.numpy import load_file
-from umbel_cluster import base, images, pip
+from umbel_cluster import pip
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.tools import installed
 from user_systemd import user_systemd
 
-from . import registry as registries
 from .registry import Registry
 from .two_clusters import ROOT, UMBEL
 
@@ -95,22 +93,9 @@ def stack() -> Iterator[contextlib.ExitStack]:
 
 
 @pytest.fixture
-def release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Registry]:
+def release(released: Registry) -> Registry:
     """A registry without a password. Its folder has the wheels in `dist`."""
-    folder = tmp_path_factory.mktemp("release")
-    (folder / "pip").mkdir()
-    options = [f"--build-option={option}" for option in ("--isolation=chroot", *pip.volumes(folder / "pip"))]
-    options += ["--builder=buildah", f"--base={base.REFERENCE}", f"--out={folder}/dist"]
-    images.client()  # so that the builder has the base image
-    with registries.running(folder, auth={}) as registry:
-        try:
-            given = f"REGISTRY={registry.host}/fl", f"OPTIONS={shlex.join(options)}"
-            registry.run("make", "-C", ROOT, "-o", ".venv/.run", "release", *given)
-            yield registry
-        finally:
-            names = registry.run("buildah", "images", "--format={{.Name}}:{{.Tag}}").split()
-            registry.attempt("buildah", "rmi", *(name for name in names if name.startswith(f"{registry.host}/")))
-    shutil.rmtree(folder)
+    return released.without_password()
 
 
 @contextlib.contextmanager

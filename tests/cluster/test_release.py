@@ -4,23 +4,19 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
-import shutil
 import zipfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from umbel_cluster import base, images, pip
+from umbel_cluster import images
 
 from umbel.job import load
 
-from .registry import PASSWORD, USER, Registry, running
+from .registry import Registry
+from .release import SOURCE_URL, buildah_options
 from .two_clusters import ROOT, UMBEL
 
 pytestmark = pytest.mark.cluster
-
-SOURCE_URL = "https://forge.example.org/umbel"
 
 # It stands for a download, which succeeds only while the image is built.
 PRETRAINED = """
@@ -38,34 +34,13 @@ assert sorted(os.listdir("/app")) == ["Containerfile", "client.py", "requirement
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    made = tmp_path_factory.mktemp("release")
-    yield made
-    shutil.rmtree(made)
+def folder(released: Registry) -> Path:
+    return released.folder
 
 
 @pytest.fixture(scope="module")
-def options(folder: Path) -> list[str]:
-    (folder / "pip").mkdir()
-    own = ("--isolation=chroot", *pip.volumes(folder / "pip"))
-    return ["--builder=buildah", *(f"--build-option={option}" for option in own)]
-
-
-@pytest.fixture(scope="module")
-def released(folder: Path, options: list[str]) -> Iterator[Registry]:
-    images.client()  # so that the builder has the base image
-    with running(folder) as registry:
-        for login in (("buildah", "login"), ("helm", "registry", "login")):
-            registry.run(*login, f"--username={USER}", f"--password={PASSWORD}", registry.host)
-        more = shlex.join([*options, f"--base={base.REFERENCE}", f"--out={folder}/dist", f"--source-url={SOURCE_URL}"])
-        try:
-            registry.run(
-                "make", "-C", ROOT, "-o", ".venv/.run", "release", f"REGISTRY={registry.host}/fl", f"OPTIONS={more}"
-            )
-            yield registry
-        finally:
-            names = registry.run("buildah", "images", "--format={{.Name}}:{{.Tag}}").split()
-            registry.attempt("buildah", "rmi", *(name for name in names if name.startswith(f"{registry.host}/")))
+def options(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    return buildah_options(tmp_path_factory.mktemp("options"))
 
 
 def test_wheels_and_images_have_what_an_index_shows(released: Registry, folder: Path) -> None:
