@@ -33,13 +33,11 @@ class Registry:
         """Returns the image's name with its digest."""
         return f"{self.address}/{name}@{self._uploader.push(archive, name, tag)}"
 
-    def push_code(self, code: Path, name: str, *requirements: str) -> str:
-        """Pushes the client image with these files in /app."""
+    def push_code(self, code: Path, name: str, *frameworks: str) -> str:
+        """Pushes the client image with these files in /app, and with the frameworks in a cached layer below Umbel."""
         context = shutil.copytree(code, self._folder / name, ignore=shutil.ignore_patterns("__pycache__"))
-        install = [f"RUN pip install --no-cache-dir {' '.join(requirements)}"] if requirements else []
-        lines = ["ARG BASE", "FROM ${BASE}", "USER 0", *install, "COPY . /app/", "USER 65532:65532"]
-        (context / "Containerfile").write_text("\n".join(lines))
-        return self.push(images.example(context), name)
+        (context / "Containerfile").write_text("ARG BASE\nFROM ${BASE}\nCOPY . /app/\n")
+        return self.push(images.example(context, frameworks), name)
 
 
 @contextlib.contextmanager

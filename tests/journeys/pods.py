@@ -8,7 +8,7 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from umbel_demo.workspace import Workspace, read_kubeconfig
 
 from umbel.job import load
 
+from .cache_keys import image_key
 from .hub_place import Hub
 from .place import CODE, result_in
 from .table import SCRIPTS, Object
@@ -41,6 +42,7 @@ class HubWithPods(Hub):
         self.node = node
         self.data = node.folder / "volumes"
         self._environment = environment
+        self._images: dict[str, str] = {}  # by `image_key`
 
     def install_silo(self, silo: str, site: Object, rows: str = "") -> None:
         """Its namespace, and the volume with its rows.csv, are named like the silo."""
@@ -95,9 +97,15 @@ class HubWithPods(Hub):
     def await_silos(self) -> None:
         self.node.kubectl("wait", "silos", "--all", "--for=condition=Ready", "--timeout=240s", seconds=250)
 
-    def build(self, job: Path) -> str:
-        """Returns the image of the job in this folder."""
+    def build(self, job: Path, frameworks: Sequence[str] = ()) -> str:
+        """Runs `umbel build` in the job's folder, and returns the image.
+
+        Args:
+            frameworks: Packages that the base image provides from a cached layer, so that pip finds them installed.
+        """
         command = f'. {self._environment} && umbel build . --push "$REGISTRY/{job.name}" --plain-http --builder buildah'
+        if frameworks:
+            command += f" --base {images.client_with(frameworks)}"
         done = subprocess.run(["sh", "-c", command], cwd=job, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr[-4000:]
         image = str(load(job / "job.yaml").spec.app.image)
@@ -108,11 +116,14 @@ class HubWithPods(Hub):
         app = manifest["spec"]["app"]
         if not app:  # an analysis gets the hub's image
             return
-        job = shutil.copytree(CODE, self.folder / manifest["metadata"]["name"])
-        (job / "job.yaml").write_text(yaml.safe_dump(manifest))
-        if app.get("script") == SCRIPTS["trainer"]:
-            (job / "requirements.txt").write_text("keras\njax\n")
-        app["image"] = self.build(job)
+        key = image_key(manifest)
+        if key not in self._images:
+            job = shutil.copytree(CODE, self.folder / manifest["metadata"]["name"])
+            (job / "job.yaml").write_text(yaml.safe_dump(manifest))
+            if app.get("script") == SCRIPTS["trainer"]:  # the one journey that installs a framework as a user would
+                (job / "requirements.txt").write_text("keras\njax\n")
+            self._images[key] = self.build(job)
+        app["image"] = self._images[key]
 
     def start(self, manifest: Object) -> None:
         self.apply(manifest)
@@ -182,4 +193,6 @@ def installed_hub(folder: Path) -> Iterator[HubWithPods]:
         charts.helm("install", "umbel", charts.HUB, "-n", "umbel-system", *options, kubeconfig=node.kubeconfig)
         _pull(node, analysis_image)
         workspace.create(read_kubeconfig(node.kubeconfig))
-        yield HubWithPods(node, folder, workspace.write_environment(registry))
+        environment = workspace.write_environment(registry)
+        workspace.share_images(images.store())
+        yield HubWithPods(node, folder, environment)

@@ -185,6 +185,19 @@ class Journey(NamedTuple):
     def uninterrupted(self, silos: Sequence[str]) -> Object:
         return job_manifest(f"{self.code}-{self.job}-{self.event}", self._spec(silos, ROUNDS))
 
+    def reference(self, silos: Sequence[str]) -> Object:
+        """Returns the job whose simulation gives the expected result.
+
+        It omits the timeouts and quorums that only stage an event, so journeys with different events can share it.
+        """
+        spec = self._spec(silos, ROUNDS)
+        spec["app"].pop("keepFiles", None)
+        if not self.lacks_a_silo:
+            spec["rounds"] = {name: value for name, value in spec["rounds"].items() if name == "total"}
+        if self.event == "slow-validation":
+            del spec["evaluation"]
+        return job_manifest("reference", spec)
+
     def _spec(self, silos: Sequence[str], rounds: int) -> Object:
         spec: Object = {"app": {}, "rounds": {}, "silos": [{"name": silo, "dataset": silo} for silo in silos]}
         self._add_code(spec, rounds)

@@ -31,6 +31,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3000)]  # the first test 
 
 Administrator = Callable[..., str]  # runs `umbel agent` with these words
 
+TORCH = ("torch", "transformers", "accelerate", "peft")  # one layer for both tests, so it is pushed and pulled once
 MIXED = {"clinic": "examples-1", "hospital": "examples-2", "desktop": "examples-3", "center": "examples-1"}
 MANUAL = {"images": ["*"], "scripts": ["train.py --data {data} --epochs ? --lr {lr}"]}
 
@@ -107,7 +108,7 @@ def test_a_fine_tuning_hands_over_its_model_and_its_predictions(hub: HubWithPods
         silo["resources"] = {"requests": {"memory": "1Gi"}, "limits": {"memory": "3Gi"}}
     (job / "job.yaml").write_text(yaml.safe_dump(manifest))
     (job / "requirements.txt").write_text("torch\ntransformers\naccelerate\npeft\n")
-    manifest["spec"]["app"]["image"] = hub.build(job)
+    manifest["spec"]["app"]["image"] = hub.build(job, frameworks=TORCH)
 
     def delete_pod(silo: str) -> None:
         hub.node.kubectl("delete", "pods", "-n", silo, "-l", "umbel.dev/job=handover", "--grace-period=1")
@@ -132,7 +133,7 @@ def test_the_torch_template_is_swept_and_continued_in_every_kind_of_silo(hub: Hu
     spec["silos"] = [{"name": silo, "dataset": dataset} for silo, dataset in MIXED.items()]
     spec["privacy"] = {"secureAggregation": "Everyone"}
     (job / "job.yaml").write_text(yaml.safe_dump(manifest))
-    spec["app"]["image"] = hub.build(job)
+    spec["app"]["image"] = hub.build(job, frameworks=TORCH)
 
     with every_kind_of_silo(hub, job) as administrators:
         losses = {}

@@ -11,6 +11,7 @@ from pathlib import Path
 from process.harness import processes
 
 from . import datasets
+from .expected import Expected
 from .hub_place import Hub
 from .local import Simulation
 from .place import Ending, Place
@@ -31,8 +32,7 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
     for each in (*earlier, manifest):
         place.prepare(each)
     with processes() as started, contextlib.ExitStack() as stack:
-        simulation = Simulation(started, folder / "expected", place.silos)
-        _start_expected(journey, simulation)
+        expected = Expected(journey, Simulation(started, folder / "expected", place.silos))
         try:
             for first in earlier:
                 place.start(first)
@@ -43,20 +43,13 @@ def travel(journey: Journey, place: Place, folder: Path) -> None:
                 _start_and_withdraw(journey, place, manifest)
             else:
                 _start_with_event(journey, place, manifest)
-            _compare(journey, place.ending(), simulation.ending(), place.silos[-1])
+            _compare(journey, place.ending(), expected.ending(), place.silos[-1])
             if journey.keeps_files:
                 saved = place.fetch_files(place.silos[-1])
                 assert [(saved / f"round-{number}.txt").read_text() for number in (1, 2, 3)] == ["1", "2", "3"]
         except BaseException:
-            print(place.story(), "--- the simulation", simulation.story(), sep="\n")
+            print(place.story(), "--- the simulation", expected.story(), sep="\n")
             raise
-
-
-def _start_expected(journey: Journey, simulation: Simulation) -> None:
-    datasets.write(simulation.data, simulation.silos)
-    if journey.lacks_a_silo:
-        datasets.spoil(simulation.data / simulation.silos[-1], journey.code)
-    simulation.start(journey.uninterrupted(simulation.silos))
 
 
 def _start_with_event(journey: Journey, place: Place, manifest: Object) -> None:

@@ -84,6 +84,11 @@ class Workspace:
             "CONTAINERS_STORAGE_CONF": folder / "storage.conf",
         }
 
+    def share_images(self, store: Path) -> None:
+        """Gives the builder read-only access to another image store. Call it after `write_environment`."""
+        with (self._builder / "storage.conf").open("a") as settings:
+            settings.write(f"[storage.options]\nadditionalimagestores = {json.dumps([str(store)])}\n")
+
     def give_to_user(self) -> None:
         if self.folder.exists():
             for path in (self.folder, *self.folder.rglob("*")):
