@@ -1,41 +1,30 @@
-"""Plants small faults in the modules that decide on a promise, and reports those that the quick tests miss.
+"""Mutation testing: puts small bugs into the source code, one at a time, and reports those that the tests miss.
 
-    python hack/mutants.py [--sample 200] [--seed 0]
+    make mutants [SINCE=COMMIT] [SAMPLE=200] [SEED=0] [TESTS="pytest arguments"]
 
-Cosmic Ray makes the mutants. They are tried in a copy of the checkout in build/mutants, each with the tests that
-execute its statement. The results are kept there, so an interrupted run goes on where it has stopped, and a larger
-sample goes on from a smaller one. Remove that folder to try code or tests that have changed since.
+Each mutant runs in a sandbox, against the tests that execute its statement. Results are kept in build/mutants, so an
+interrupted run resumes and a larger sample extends a smaller one. A change to any file discards them.
 """
 
 from __future__ import annotations
 
 import argparse
-import ast
-import contextlib
 import difflib
+import itertools
 import json
-import os
-import random
-import shutil
-import subprocess
 import sys
-from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections import Counter
+from importlib import metadata
 from pathlib import Path
-from typing import NamedTuple
 
-from cosmic_ray import plugins
-from cosmic_ray.ast import ast_nodes, get_ast
-from cosmic_ray.mutating import mutate_code
-from coverage import CoverageData
+from mutation import baseline, checkout, sandbox
+from mutation.checkout import MutationError
+from mutation.sampling import Mutant, draw_mutants
+from mutation.sandbox import COPY, ROOT, WORK
 
-ROOT = Path(__file__).resolve().parents[1]
-WORK = ROOT / "build/mutants"
-COPY = WORK / "checkout"
-BASELINE = WORK / "baseline.json"
 RESULTS = WORK / "results.json"
 
-# Name no module that sends signals or removes files: its mutants would do that to this machine.
+# The modules that enforce a silo's guarantees, and their tests. They are the default without --since.
 AGENT = "operator/umbel_operator/agent"
 MODULES = {
     "policy": [f"{AGENT}/decisions/policy.py", f"{AGENT}/decisions/terms.py"],
@@ -53,189 +42,98 @@ TESTS = [
     "tests/unit/rounds/test_initial_evaluation.py",
     "tests/unit/analytics/test_suppression.py",
 ]
-QUICK = "not (process or frameworks or api or cluster or slurm or system)"
-TEST_SECONDS = 60  # a mutant can make a loop endless
+FAST = "not (frameworks or api or cluster or slurm or system) and (essential or not process)"  # test and test-slow
+PARALLEL = ("-n", "auto", "--maxprocesses", "6")  # no --dist: with that and TESTS=-n0, pytest-cov records no test names
 
 KILLED, TIMED_OUT, SURVIVED, NOT_REACHED = "killed", "timed out", "survived", "not reached"
 
 
-class Module(NamedTuple):
-    """A module without a fault, and the tests that execute each of its lines."""
-
-    source: str
-    tests_by_line: list[list[str]]
-
-
-class Mutant(NamedTuple):
-    """``occurrence``: which of the places that Cosmic Ray's ``operator`` can change in the module."""
-
-    path: str
-    line: int
-    operator: str
-    occurrence: int
-
-    @property
-    def name(self) -> str:
-        return f"{self.path}:{self.line} {self.operator} {self.occurrence}"
-
-    def apply(self, source: str) -> str:
-        return str(mutate_code(source, plugins.get_operator(self.operator)(), self.occurrence))
+def try_mutant(mutant: Mutant) -> str:
+    """Returns the mutant's outcome. A failure counts only if the same tests pass without the mutant."""
+    batches = baseline.select_tests(mutant.path, mutant.line)
+    for tests in batches:
+        while tests:
+            run = sandbox.run_tests(tests, replaced={mutant.path: mutant.source})
+            if run.exit_code == 0:
+                break
+            started = [test for test in tests if test in run.seconds or test in run.failed]
+            control = sandbox.run_tests(started or tests, replaced={})
+            if control.exit_code == 0:
+                return TIMED_OUT if "Failed: Timeout" in run.output else KILLED
+            if not set(control.failed) & set(tests):
+                raise MutationError(f"{mutant.name}: pytest fails even without this mutant:\n{control.output}")
+            print("ignoring a test that fails without a mutant:", *control.failed)
+            tests = [test for test in tests if test not in control.failed]
+    return SURVIVED if batches else NOT_REACHED
 
 
-def run_pytest(*arguments: str, is_mutated: bool = False) -> subprocess.CompletedProcess[str]:
-    """Runs quick tests in the copy, whose packages come before the installed ones."""
-    environment = os.environ | {"PYTHONPATH": f"{COPY}/runtime{os.pathsep}{COPY}/operator"}
-    if is_mutated:  # Python takes two files of the same size and second for the same
-        environment["PYTHONDONTWRITEBYTECODE"] = "1"
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=line", f"--timeout={TEST_SECONDS}", "-m", QUICK, *arguments]
-    return subprocess.run(command, cwd=COPY, env=environment, capture_output=True, text=True)
-
-
-def measure_baseline() -> dict[str, Module]:
-    """Copies the checkout, and notes which tests execute each line. Tests that fail without a fault are left out."""
-    shutil.rmtree(WORK, ignore_errors=True)
-    generated = shutil.ignore_patterns(".git", ".venv", ".*_cache", ".hypothesis", "build", "dist", "runs")
-    shutil.copytree(ROOT, COPY, symlinks=True, ignore=generated)
-    paths = [path for topic in MODULES.values() for path in topic]
-    (COPY / ".coveragerc").write_text(f"[run]\ncore = ctrace\ninclude = {','.join(paths)}\n")
-    ended = run_pytest("--cov", "--cov-context=test", "--cov-report=", *TESTS)
-    if ended.returncode not in (0, 1):
-        sys.exit(f"{ended.stdout}{ended.stderr}The tests cannot run even without a mutant, for the reason above.")
-    last_failed = COPY / ".pytest_cache/v/cache/lastfailed"
-    failing = set(map(name_function, json.loads(last_failed.read_text()) if ended.returncode else ()))
-    for test in sorted(failing):
-        print(f"left out, since it fails without a mutant: {test}")
-
-    coverage = CoverageData(str(COPY / ".coverage"))
-    coverage.read()
-    modules = {}
-    for path in paths:
-        source = (COPY / path).read_text()
-        contexts = coverage.contexts_by_lineno(str(COPY / path))
-        lines = range(1, source.count("\n") + 1)
-        reaching = [{name_function(context) for context in contexts.get(line, ()) if context} for line in lines]
-        modules[path] = Module(source, [sorted(tests - failing) for tests in reaching])
-    return modules
-
-
-def name_function(test: str) -> str:
-    """Drops a test's parameters, and the phase that pytest-cov appends."""
-    return test.partition("[")[0].partition("|")[0]
-
-
-def list_places(path: str, source: str) -> Iterator[list[Mutant]]:
-    """Yields the mutants of each place in a module. Annotations are left out, since nothing executes them."""
-    fields = (getattr(node, name, None) for node in ast.walk(ast.parse(source)) for name in ("annotation", "returns"))
-    annotations = [((it.lineno, it.col_offset), (it.end_lineno, it.end_col_offset)) for it in fields if it]
-    nodes = list(ast_nodes(get_ast(source)))
-    places = defaultdict(list)
-    for name in sorted(plugins.operator_names()):
-        operator_class = plugins.get_operator(name)
-        if operator_class.arguments():  # these replace variables that a user has to name
-            continue
-        operator = operator_class()
-        spans = (span for node in nodes for span in operator.mutation_positions(node))
-        for occurrence, (start, end) in enumerate(spans):
-            if not any(first <= start < last for first, last in annotations):
-                places[start, end].append(Mutant(path, start[0], name, occurrence))
-    yield from places.values()
-
-
-def draw_mutants(modules: dict[str, Module], seed: int) -> list[Mutant]:
-    """Returns one mutant for each place, in a random order. Otherwise a `+` would count as much as eleven `and`."""
-    generator = random.Random(seed)
-    mutants = [generator.choice(place) for path in modules for place in list_places(path, modules[path].source)]
-    generator.shuffle(mutants)
-    return mutants
-
-
-def select_tests(module: Module, line: int) -> list[str]:
-    """Returns the tests that execute the line's statement. Outside of a function, any test of the module may see it."""
-    statements = (node for node in ast.walk(ast.parse(module.source)) if isinstance(node, ast.stmt))
-    around = [node for node in statements if node.lineno <= line <= (node.end_lineno or 0)]  # the outermost first
-    lines = module.tests_by_line
-    if any(isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) for node in around):
-        lines = lines[around[-1].lineno - 1 : around[-1].end_lineno]
-    return sorted({test for tests in lines for test in tests})
-
-
-def write_module(path: str, source: str) -> None:
-    file = COPY / path
-    file.write_text(source)
-    for compiled in file.parent.glob(f"__pycache__/{file.stem}.*"):
-        compiled.unlink()
-
-
-def try_mutant(mutant: Mutant, modules: dict[str, Module]) -> str:
-    """Returns its outcome."""
-    module = modules[mutant.path]
-    # A test that executes few lines fails at once, while one of a whole agent may wait for what never comes.
-    lines_of = Counter(test for other in modules.values() for tests in other.tests_by_line for test in tests)
-    tests = sorted(select_tests(module, mutant.line), key=lambda test: lines_of[test])
-    if not tests:
-        return NOT_REACHED
-    write_module(mutant.path, mutant.apply(module.source))
-    try:
-        ended = run_pytest("--exitfirst", *tests, is_mutated=True)
-    finally:
-        write_module(mutant.path, module.source)
-    if ended.returncode == 0:
-        return SURVIVED
-    # Only a failed test or import kills a mutant. An interrupted pytest says nothing about it.
-    if not any(line.startswith(("FAILED ", "ERROR ")) for line in ended.stdout.splitlines()):
-        sys.exit(f"{ended.stdout}{ended.stderr}{mutant.name}: pytest has ended with {ended.returncode}, and no verdict")
-    return TIMED_OUT if "Failed: Timeout" in ended.stdout else KILLED
-
-
-def print_report(sample: list[Mutant], modules: dict[str, Module], outcomes: dict[str, str]) -> None:
+def print_report(sample: list[Mutant], outcomes: dict[str, str]) -> None:
     tried = [mutant for mutant in sample if mutant.name in outcomes]
     for mutant in sorted(tried):
         if outcomes[mutant.name] in (SURVIVED, NOT_REACHED):
-            source = modules[mutant.path].source
-            _, _, *changes = difflib.unified_diff(source.splitlines(), mutant.apply(source).splitlines(), n=0)
-            print(f"\n{mutant.path}:{mutant.line}: {outcomes[mutant.name]}", *changes[1:], sep="\n")
+            source = (COPY / mutant.path).read_text("utf-8")
+            changes = list(difflib.unified_diff(source.splitlines(), mutant.source.splitlines(), n=0))
+            print(f"\n{mutant.path}:{mutant.line}: {outcomes[mutant.name]}", *changes[3:], sep="\n")
     counts = Counter(outcomes[mutant.name] for mutant in tried)
     listed = ", ".join(f"{counts[outcome]} {outcome}" for outcome in (KILLED, TIMED_OUT, SURVIVED, NOT_REACHED))
     print(f"\n{len(tried)} of {len(sample)} mutants were tried: {listed}")
     if tried:
-        print(f"score: {(counts[KILLED] + counts[TIMED_OUT]) / len(tried):.0%} were noticed")
+        print(f"score: {(counts[KILLED] + counts[TIMED_OUT]) / len(tried):.0%} were caught")
 
 
 def save(file: Path, value: object) -> None:
-    """An interruption leaves the file whole."""
+    """Writes a JSON file atomically."""
     draft = file.with_suffix(".new")
     draft.write_text(json.dumps(value))
     draft.replace(file)
 
 
-def main() -> None:
+def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--since", metavar="COMMIT", help="mutate the source lines changed since this commit")
     parser.add_argument("--sample", type=int, default=200, help="how many mutants to try (default: 200)")
     parser.add_argument("--seed", type=int, default=0, help="another seed draws another sample (default: 0)")
+    parser.add_argument("tests", nargs="*", help="after --, pytest arguments that select the tests")
     options = parser.parse_args()
     if options.sample < 1:
         parser.error(f"--sample: is {options.sample}, but has to be at least 1")
+    return options
 
-    if BASELINE.exists():
-        print(f"going on with the earlier copy; remove {WORK} if the code or the tests have changed", flush=True)
+
+def main() -> None:
+    options = parse_options()
+    if options.since:
+        lines = checkout.changed_lines(ROOT, options.since)
     else:
-        print("finding out which tests reach which lines", flush=True)
-        save(BASELINE, measure_baseline())
-    modules = {path: Module(*fields) for path, fields in json.loads(BASELINE.read_text()).items()}
-    for path, module in modules.items():  # a run that was killed has left its mutant
-        if (COPY / path).read_text() != module.source:
-            write_module(path, module.source)
+        lines = {path: checkout.all_lines(ROOT / path) for topic in MODULES.values() for path in topic}
+    tests = options.tests or (["tests"] if options.since else TESTS)
+    sandbox.check_available()
+    installed = sorted((package.name, package.version) for package in metadata.distributions())
+    if checkout.take_snapshot(ROOT, WORK, settings=(lines, tests, sys.version, installed)):
+        print("nothing has changed, so the previous run resumes", flush=True)
+    sample = list(itertools.islice(draw_mutants(COPY, lines, options.seed), options.sample))
+    if not sample:
+        print(f"no line in {' or '.join(checkout.PACKAGES)} that has changed since {options.since} can be mutated")
+        return
+    if not baseline.DURATIONS.exists():
+        print("recording which tests execute each line", flush=True)
+        save(baseline.DURATIONS, baseline.measure(lines, ["-m", FAST, *PARALLEL, *tests]))
 
-    sample = draw_mutants(modules, options.seed)[: options.sample]
     outcomes = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
-    with contextlib.suppress(KeyboardInterrupt):
+    try:
         for number, mutant in enumerate(sample, 1):
             if mutant.name not in outcomes:
-                outcomes[mutant.name] = try_mutant(mutant, modules)
+                outcomes[mutant.name] = try_mutant(mutant)
                 save(RESULTS, outcomes)
                 print(f"{number}/{len(sample)} {mutant.path}:{mutant.line}: {outcomes[mutant.name]}", flush=True)
-    print_report(sample, modules, outcomes)
+    finally:
+        print_report(sample, outcomes)
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except MutationError as error:
+        sys.exit(f"mutants: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
