@@ -1,6 +1,6 @@
 """Keeps pytest from importing a module of tests that `-m` rules out as a whole.
 
-The Makefile divides the tests into parts by folders and markers. pytest applies `-m` only after it has imported every
+The Makefile divides the tests into suites by folders and markers. pytest applies `-m` only after it has imported every
 module, which fails in the small environment of `make test`. So a module may import at its top whatever the markers in
 its own `pytestmark` need.
 """

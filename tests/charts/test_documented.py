@@ -25,7 +25,7 @@ def terminal(cluster_a: Cluster, tmp_path: Path) -> Iterator[Terminal]:
 
 
 def test_the_commands_install_a_hub_and_a_silo(terminal: Terminal) -> None:
-    section = (ROOT / "CONTRIBUTING.md").read_text("utf-8").partition("### A cluster to work on")[2]
+    section = (ROOT / "CONTRIBUTING.md").read_text("utf-8").partition("### Start a development cluster")[2]
     block, example, *_ = (found[2] for found in FENCE.finditer(section))
     for command in root_commands(block):
         terminal.run(command)

@@ -1,4 +1,4 @@
-"""The Makefile divides the tests into parts. Each test is in exactly one, and each part is run and documented."""
+"""The Makefile divides the tests into suites. Each test is in exactly one, and each suite is run and documented."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from docs.copy import ENVIRONMENT
 from needs import tool_is_missing
 
 ROOT = Path(__file__).parents[1]
-REPEATING = ("test-versions", "test-oldest")  # they run the tests of other parts again, with other versions
+REPEATING = ("test-versions", "test-oldest")  # they run the tests of other suites again, with other versions
 
 LISTING = """
 import json, pathlib
@@ -42,7 +42,7 @@ def targets_of_test_all() -> list[str]:
     return targets
 
 
-class Part:
+class Suite:
     """The folders and markers that a target gives to pytest."""
 
     def __init__(self, target: str) -> None:
@@ -73,23 +73,31 @@ def collected(folder: Path, *options: str | Path, cwd: Path) -> dict[str, list[s
 
 @pytest.mark.frameworks  # to import all modules
 @pytest.mark.essential
-def test_every_test_is_in_exactly_one_part(tmp_path: Path) -> None:
-    parts = {target: Part(target) for target in targets_of_test_all() if target not in ("lint", *REPEATING)}
+def test_every_test_is_in_exactly_one_suite(tmp_path: Path) -> None:
+    suites = {target: Suite(target) for target in targets_of_test_all() if target not in ("lint", *REPEATING)}
     places = {
-        test: [target for target, part in parts.items() if part.has(test, markers)]
+        test: [target for target, suite in suites.items() if suite.has(test, markers)]
         for test, markers in collected(tmp_path, cwd=ROOT).items()
     }
     assert {test: found for test, found in places.items() if len(found) != 1} == {}
-    assert {found[0] for found in places.values()} == parts.keys(), "a part has no test"
+    assert {found[0] for found in places.values()} == suites.keys(), "a suite has no test"
 
 
-def test_every_part_is_in_the_table_and_in_the_workflow() -> None:
+def test_every_suite_is_in_the_table_and_in_the_workflow() -> None:
     targets = sorted(targets_of_test_all())
     assert sorted(re.findall(r"^\| `make ([\w-]+)` \|", (ROOT / "CONTRIBUTING.md").read_text(), re.M)) == targets
     jobs = yaml.safe_load((ROOT / ".github/workflows/tests.yaml").read_text())["jobs"]
     in_workflow = {target for job in jobs.values() for target in job["strategy"]["matrix"].get("target", ())}
     ((_, *versions),) = commands_of("test-versions")
     assert in_workflow == {*targets, *versions} - {"test-versions"}
+
+
+@pytest.mark.parametrize("target", ["test-lowest", "test-newest", "test-oldest"])
+def test_the_version_suites_exclude_only_paths_that_exist(target: str) -> None:
+    (command,) = (words for words in commands_of(target) if "pytest" in words)
+    excluded = [word.removeprefix("--ignore=") for word in command if word.startswith("--ignore=")]
+    assert excluded
+    assert [path for path in excluded if not (ROOT / path).exists()] == []
 
 
 MODULES = {
