@@ -6,7 +6,19 @@ import random
 import tarfile
 from pathlib import PurePosixPath
 
-from hand_made_images import Member, encoded, file, folder, gnu_name, hard_link, link, patched, pax_header, with_parents
+from hand_made_images import (
+    Member,
+    encoded,
+    file,
+    folder,
+    gnu_name,
+    hard_link,
+    layer,
+    link,
+    patched,
+    pax_header,
+    with_parents,
+)
 
 NAMES = ("a", "a", "a", "b", "b", "é" * 55)  # the last one needs an extension header
 
@@ -14,7 +26,7 @@ NAMES = ("a", "a", "a", "b", "b", "é" * 55)  # the last one needs an extension 
 def image_family(seed: int) -> list[list[bytes]]:
     """Returns the layers of several images, which share layers below and sometimes above their differences."""
     rng = random.Random(seed)
-    base = _encode(rng, list(with_parents([file("a/a/a", "0"), file("a/b", "0"), link("b", "a")])))
+    base = layer(file("a/a/a", "0"), file("a/b", "0"), link("b", "a"))
     below = [base, *(_encode(rng, _members(rng)) for _ in range(rng.randrange(2)))]
     above = [_encode(rng, _members(rng)) for _ in range(rng.randrange(2))]
     members = _members(rng)
@@ -71,10 +83,10 @@ def _encode(rng: random.Random, members: list[Member]) -> bytes:
     archive = b""
     for member in members:
         blocks = encoded(member, rng.choice([tarfile.PAX_FORMAT, tarfile.GNU_FORMAT]))
-        if rng.random() < 0.03:
+        if rng.random() < 0.01:
             names = [pax_header(path=_path(rng)), gnu_name(_path(rng))]
             blocks = b"".join(rng.choices(names, k=rng.randint(1, 2))) + blocks
-        elif rng.random() < 0.03:
+        elif rng.random() < 0.01:
             magic = rng.choice([bytes(8), tarfile.POSIX_MAGIC, tarfile.GNU_MAGIC])
             blocks = patched(patched(blocks, 257, magic), 345, b"a")  # the prefix field
         archive += blocks

@@ -152,6 +152,21 @@ async def test_a_lost_or_changed_layer_gives_one_message(silo: ReviewingSilo, re
         await silo.command("diff", "study")
 
 
+async def test_an_ambiguous_layer_gives_one_escaped_message(
+    silo: ReviewingSilo, registry: Registry, home: Path
+) -> None:
+    await edit_one_line(silo, registry)
+    trust(registry, home)
+    log_in_with_podman(registry, home)
+    images = Images()
+    ambiguous = push(registry, images, images.image(layer(file("\x1b", "a"), file("\x1b", "b"))), f"Basic {LOGIN}")
+    with pytest.raises(CliError, match=r"cannot be reviewed.*by --against$"):
+        await silo.command("diff", "study", f"--against={ambiguous}")
+    await silo.change_image("study", ambiguous)
+    with pytest.raises(CliError, match=r"cannot be reviewed.*/\\x1b has two different entries; do not approve"):
+        await silo.command("diff", "study", "--all")
+
+
 def token_for(folder: Path) -> str:
     """Returns a token that the registry in this folder accepts, as its specification of JSON Web Tokens has it."""
 

@@ -18,10 +18,11 @@ from typing import NamedTuple
 from umbel_operator.image_diff import packages
 from umbel_operator.image_diff.filesystem import FileChange, PlacedEntry, folders_above
 from umbel_operator.image_diff.layer import Entry
-from umbel_operator.image_diff.tar_format import FILE, FOLDER, decode
+from umbel_operator.image_diff.tar_format import FILE, FOLDER, LINK, decode
 
 JOB_FOLDER = "/app"
 ALWAYS_LISTED_MODULES = ("umbel", "umbel_operator", "sitecustomize", "usercustomize")
+_STARTUP_SCRIPTS = ("/sitecustomize.py", "/usercustomize.py")
 _SITE_PACKAGES = re.compile(r"/lib(?:64)?/python3[.0-9t]*/(?:site|dist)-packages(?=/)")
 _METADATA = re.compile(r"/[^/]+\.dist-info/(?:RECORD|entry_points\.txt)|/[^/]*\.(?:pth|start)")
 _BYTECODE = re.compile(r"/__pycache__/([^/]+?)\.[a-z]+-?\d+(?:\.opt-\d)?\.pyc\Z")
@@ -56,7 +57,7 @@ def in_site_packages(path: str) -> str:
 
 def is_metadata(path: str) -> bool:
     """Whether `assign_to_packages` needs the content of this file."""
-    return _METADATA.fullmatch(in_site_packages(path)) is not None
+    return path.endswith(_STARTUP_SCRIPTS) or _METADATA.fullmatch(in_site_packages(path)) is not None
 
 
 def top_level_name(path: str) -> str:
@@ -111,7 +112,7 @@ class _Claims:
         of_unchanged: The paths that packages with the same version in both images list.
         commands: The paths of the changed packages' commands and manual pages.
         startup_files: Files that make Python or Umbel load code that the job does not import.
-        startup_words: All words in .pth files, which include the modules that they import.
+        startup_words: All words in .pth files and start-up scripts, which include the modules that they import.
     """
 
     def __init__(self, image: Installation, other_versions: packages.Versions, metadata: Mapping[str, bytes]) -> None:
@@ -122,6 +123,8 @@ class _Claims:
         self.startup_words: set[str] = set()
         for path in filter(is_metadata, image.files):
             entry = image.files[path].entry
+            if entry.kind == LINK and path.endswith(_STARTUP_SCRIPTS) and entry.content.endswith(_STARTUP_SCRIPTS):
+                continue  # as in Debian; the target is read under its own path
             if entry.kind != FILE or entry.content not in metadata:
                 raise _MissingMetadataError
             text = decode(metadata[entry.content])

@@ -60,7 +60,11 @@ def _escape(letter: str) -> str:
 def _counterpart(image: PlatformImage, old: Image, new: Image) -> PlatformImage | None:
     if len(old.platforms) == len(new.platforms) == 1:
         return old.platforms[0]
-    return next((earlier for earlier in old.platforms if earlier.platform == image.platform), None)
+    # An engine prefers a new variant, such as linux/amd64/v2, to the image that it has run so far.
+    variants = [
+        earlier for earlier in old.platforms if earlier.platform.split("/")[:2] == image.platform.split("/")[:2]
+    ]
+    return max(variants, key=lambda earlier: earlier.platform == image.platform, default=None)
 
 
 def _lines(differences: Differences) -> Iterator[str]:

@@ -28,6 +28,8 @@ BASE = layer(
     *package("protobuf-5", {"google/protobuf/__init__.py": ""}),
     file(f"{SITE}/unrecorded/__init__.py"),
     file(f"{SITE}/hooks.pth", "import early_hook\n"),
+    file("/etc/python3.13/sitecustomize.py", "import crash_hook\n"),
+    link("/usr/lib/python3.13/sitecustomize.py", "/etc/python3.13/sitecustomize.py"),
     file("/opt/umbel/bin/python"),
 )
 MANY = {f"sklearn/part{number}.py": "code\n" for number in range(600)}
@@ -75,7 +77,7 @@ def test_upgraded_removed_and_namespace_packages_are_one_line_each() -> None:
         *("numpy/core.py", "numpy/new/module.py", "numpy/__pycache__/core.cpython-313.pyc", "numpy.py"),
         *("six/__init__.py", "six.abi3.so", "__pycache__/six.cpython-313.pyc", "unrecorded/more.py"),
         *("google/__init__.py", "google.py", "google/protobuf.py", "umbel/script.py"),
-        *("new.pth", "sitecustomize.py", "usercustomize/__init__.py", "early_hook/__init__.py"),
+        *("new.pth", "sitecustomize.py", "usercustomize/__init__.py", "early_hook/__init__.py", "crash_hook.py"),
         *("new-1.dist-info/entry_points.txt", "../os.py", "../../../bin/python", "../../../bin/pyvenv.cfg"),
     ],
 )

@@ -194,6 +194,12 @@ def test_every_platform_of_an_index_is_compared(images: Images) -> None:
     ]
 
 
+def test_a_new_variant_of_a_platform_is_compared(images: Images) -> None:
+    usual = images.image(CODE)
+    variant = images.image(EDITED) | {"platform": {"os": "linux", "architecture": "amd64", "variant": "v2"}}
+    assert "+rate = 0.2" in images.diff(usual, images.index(usual, variant))
+
+
 def test_nothing_of_an_image_can_control_the_terminal(images: Images) -> None:
     text = "# harmless\rsend()\n\tname = '\u202e\x1b[2K é".encode() + b"\xff'\n"
     lines = after(images, layer(file("app/a\nb.py", text)))
