@@ -105,6 +105,7 @@ nav:
           - train/gain.md
           - train/study.md
           - train/metrics.md
+          - train/early-stopping.md
           - train/tracking.md
           - train/nightly.md
           - train/other-machines.md

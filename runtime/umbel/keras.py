@@ -1,7 +1,8 @@
-"""Clients for Keras. Using this module imports keras."""
+"""Clients and pooled metrics for Keras. Using this module imports keras."""
 
 from __future__ import annotations
 
 from umbel.frameworks.keras.adapter import federate, load
+from umbel.frameworks.keras.compute_metrics import ComputeMetrics
 
-__all__ = ["federate", "load"]
+__all__ = ["ComputeMetrics", "federate", "load"]

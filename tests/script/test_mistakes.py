@@ -269,3 +269,29 @@ raise RuntimeError("invalid device ordinal")
     silo.client.gpu_ranks = 2
     with pytest.raises(Unsuitable, match="2 ranks need one GPU each"):
         silo.train()
+
+
+def test_a_plain_object_in_keep_is_told_of_vars() -> None:
+    stopping = type("EarlyStopping", (), {})()
+    with pytest.raises(ScriptError, match=r"keep=\[vars\(...\)\]"):
+        KeptObjects([stopping])
+    KeptObjects([vars(stopping)])
+
+
+def test_a_second_loop_is_pointed_to_sweeps(silo_with: Any) -> None:
+    silo = silo_with("for fold in range(2): list(script.rounds(range(1), model, examples=1))")
+    silo.train()
+    with pytest.raises(Unsuitable, match=r"cross-validation.*--sweep"):
+        silo.train()
+
+
+def test_a_plain_recall_gets_a_notice_in_a_scripts_terms(tmp_path: Path, capfd) -> None:
+    body = """
+for epoch in script.rounds(range(1), model, examples=100):
+    script.exchange()
+    script.report(20, recall=0.5)
+"""
+    simulate(tmp_path, body, metrics=[{"name": "recall"}])
+    output = " ".join("".join(capfd.readouterr()).split())
+    assert "the script's validation: metric recall is released as a mean" in output
+    assert "can reveal each silo's value" in output

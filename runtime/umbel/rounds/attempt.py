@@ -32,6 +32,7 @@ if TYPE_CHECKING:  # a silo that masks imports this module, and has no use for p
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
 BUDGET_SPENT = "DECLINE_BUDGET_SPENT"
 DONE = "DECLINE_DONE"  # the silo's script has ended
+LATE_REPORT = "LATE_REPORT"  # in place of DONE, if the script has reported after its loop without a closing round
 NO_MASKS = "NO_MASKS"  # in place of a reason to decline: the silo has dropped out of the secure sum
 
 

@@ -11,7 +11,15 @@ from dataclasses import replace
 from umbel.rounds import actions as do
 from umbel.rounds import budget, judging, reasons, scripts, transitions
 from umbel.rounds import events as ev
-from umbel.rounds.attempt import BUDGET_SPENT, DONE, NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
+from umbel.rounds.attempt import (
+    BUDGET_SPENT,
+    DONE,
+    LATE_REPORT,
+    NO_MASKS,
+    NOT_ELIGIBLE,
+    MemberProgress,
+    scale_of_update,
+)
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
 
@@ -204,7 +212,7 @@ def _on_declined(state: State, event: ev.Declined) -> None:
         attempt = state.attempt_for(event.silo, event.round, event.attempt)
         if attempt is None:
             return
-        is_late_report = event.reason == reasons.LATE_REPORT
+        is_late_report = event.reason == LATE_REPORT
         state.saved.late_report |= is_late_report
         attempt.finish(event.silo, MemberProgress.DECLINED, DONE if is_late_report else event.reason)
     if event.reason == NOT_ELIGIBLE:

@@ -28,7 +28,6 @@ SILO_REFUSED: Final = "SiloRefused"
 QUORUM_NOT_REACHED: Final = "QuorumNotReached"  # at the deadline
 QUORUM_LOST: Final = "QuorumLost"  # before it, because too few members are left
 FAILED_AFTER_LOOP: Final = "FailedAfterLoop"  # scripts have failed after their training; also why one has declined
-LATE_REPORT: Final = "LateReport"  # in place of DECLINE_DONE, if the script has reported without a closing round
 TOO_FEW_EXAMPLES: Final = "TooFewExamples"
 SUSPENDED: Final = "Suspended"
 JOB_ENDED: Final = "JobEnded"

@@ -40,8 +40,9 @@ from umbel.script.checkpoint import KeptObjects
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
+from umbel.script.replaced_buffers import check_buffers
 from umbel.script.reported_values import ReportedValues, convert_to_floats
-from umbel.script.weights import Weights
+from umbel.script.weights import Named, Weights
 from umbel.tensors import frozen
 
 T = TypeVar("T")
@@ -150,7 +151,11 @@ class ScriptModel:
 
     def load(self) -> None:
         """Writes the task's model into the weights."""
-        self.weights.set(self._client.fetch(MODEL))
+        task = self._client.task
+        arrays: Named = self._client.fetch(MODEL)
+        if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.starts_from_file):
+            arrays = check_buffers(arrays, self.weights, self._client)
+        self.weights.set(arrays)
         self._task_digest = self._client.task.digest
         self.loaded_digest = self.weights.digest()
 
@@ -241,6 +246,7 @@ class ScriptRun(ABC):
         # The job's initial model comes from a run of the script too, which is asked for its weights here.
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))
+        weights.keep_own_values(client.task.local_parameters)
 
     @contextlib.contextmanager
     def _in_loop(self) -> Iterator[None]:
@@ -300,7 +306,7 @@ class ScriptRun(ABC):
             model.load()
             return
         # This is the start of round 1. The script may already have copied its own initial weights, as into an EMA.
-        names = model.weights.description.shapes
+        names = [name for name in model.weights.description.shapes if name not in model.weights.own_names]
         initial_digest = model.weights.digest(names)
         model.load()
         if model.weights.digest(names) != initial_digest:

@@ -8,6 +8,7 @@ from typing import Any
 
 import torch
 
+from umbel.frameworks.torch.loss_weights import find_loss_weights, select_kept
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
 from umbel.script.errors import ScriptError
@@ -16,13 +17,15 @@ from umbel.script.weights import Named, Weights
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
+RUNNING_STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
+
 
 class TorchWeights(Weights):
     """A module's parameters and buffers, by the names that they have at the start of the loop.
 
     A tensor with infinities, such as a mask, cannot be averaged, so it stays in the silo. So do the frozen weights of
     a peft model, also inside another module, unless the job's model has them. Other frozen weights are sent, because
-    the script may train them later.
+    the script may train them later. The class weights of a loss keep the silo's values; see `loss_weights`.
     """
 
     def __init__(self, module: torch.nn.Module) -> None:
@@ -33,6 +36,8 @@ class TorchWeights(Weights):
         self.model = module
         tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if _is_finite(tensor)}
         self._initial_tensors = tensors
+        self._loss_weights = find_loss_weights(module, tensors)
+        self._received: dict[str, torch.Tensor] = {}  # the job's values of the tensors in `own_names`
         parameters = set(module.parameters())
         in_peft = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
         self.description = ModelDescription(
@@ -42,6 +47,19 @@ class TorchWeights(Weights):
             frozen={name for name, tensor in tensors.items() if tensor in in_peft and not tensor.requires_grad},
             addresses={name: tensor.data_ptr() for name, tensor in tensors.items()},
         )
+
+    def keep_own_values(self, local_parameters: Sequence[str]) -> None:
+        self.own_names = select_kept(self._loss_weights, local_parameters)
+
+    def find_plain_buffers(self) -> Collection[str]:
+        statistics = {
+            getattr(layer, name, None)
+            for layer in self._module.modules()
+            if hasattr(layer, "track_running_stats")
+            for name in RUNNING_STATISTICS
+        }
+        tensors = self._find_tensors()
+        return {name for name in self.description.buffers if tensors[name] not in statistics}
 
     def _find_tensors(self) -> dict[str, torch.Tensor]:
         """Returns the current tensors by their initial names. Raises ScriptError if a trained one would not be sent."""
@@ -60,12 +78,16 @@ class TorchWeights(Weights):
 
     def _get(self, names: Collection[str]) -> Named:
         tensors = self._find_tensors()
-        return ((name, as_sent(tensors[name])) for name in names)
+        return ((name, as_sent(self._received.get(name, tensors[name]))) for name in names)
 
     def _set(self, arrays: Named) -> None:
         tensors = self._find_tensors()
         for name, array in arrays:
-            tensors[name].detach().copy_(as_received(array, tensors[name]))
+            value = as_received(array, tensors[name])
+            if name in self.own_names:
+                self._received[name] = value.to(tensors[name].dtype, copy=True)
+            else:
+                tensors[name].detach().copy_(value)
 
     def check_optimizers(self, objects: Iterable[Any]) -> None:
         parameters = set(self._module.parameters())

@@ -32,6 +32,7 @@ class Weights(ABC):
     description: ModelDescription
     model: Any = None  # for an export: the torch module or the Keras model
     processor: Any = None  # for an export: the trainer's tokenizer or processor
+    own_names: Collection[str] = ()  # `set` leaves these tensors alone, and `get` returns what `set` was given
     narrowed = ""  # see `Trained`
     _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name; empty before the first `set`
 
@@ -71,6 +72,13 @@ class Weights(ABC):
 
     def digest(self, names: Collection[str] = ()) -> bytes:
         return digest_of(self.get(names))
+
+    def keep_own_values(self, local_parameters: Sequence[str]) -> None:  # noqa: B027  # only torch has such tensors
+        """Chooses `own_names`. Call it before the first `set`."""
+
+    def find_plain_buffers(self) -> Collection[str]:
+        """Returns the names of the buffers, except for the running statistics of normalization layers."""
+        return ()
 
     def check_optimizers(self, objects: Iterable[Any]) -> None:  # noqa: B027  # only torch's can be read
         """Raises ScriptError if an optimizer among these objects trains a tensor that the model lacks."""

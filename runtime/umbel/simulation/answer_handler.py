@@ -14,9 +14,9 @@ from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, Measurement
 from umbel.core.training_notes import NO_NOTES
 from umbel.rounds import events as ev
-from umbel.rounds.attempt import DONE
+from umbel.rounds.attempt import DONE, LATE_REPORT
 from umbel.rounds.members.population import SESSION
-from umbel.rounds.reasons import FAILED_AFTER_LOOP, LATE_REPORT
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.server.telemetry.silo_table import EVALUATION, TRAINING, SiloTable
 from umbel.simulation.clients import SCRIPT_ENDED, Clients
 from umbel.simulation.pending_tasks import SimulatedTask

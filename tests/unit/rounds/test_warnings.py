@@ -126,3 +126,26 @@ def test_a_comparison_names_the_run(tmp_path: Path) -> None:
     (tmp_path / "job.yaml").write_text(json.dumps(federated_job(app={"client": "worsening:app"}, rounds={"total": 5})))
     compared = umbel.compare(tmp_path / "job.yaml", seeds=2, out=tmp_path / "out", quiet=True)
     assert "seed 2: the last loss, 10, is far above" in (compared.path / "comparison.html").read_text()
+
+
+@pytest.mark.parametrize("first_round", [1, 3, 99])
+def test_a_deciding_metric_that_no_silo_reports(
+    first_round: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    code = WORSENING.replace('{"loss": 1 +', f'{{"error" if ctx.round >= {first_round} else "loss": 1 +')
+    (tmp_path / f"from_{first_round}.py").write_text(code)
+    job = federated_job(
+        app={"client": f"from_{first_round}:app"},
+        metrics=[{"name": "error", "better": "Lower"}],
+        model={"keep": {"metric": "error"}},
+        rounds={"total": 3, "stopWhen": {"metric": "error", "atMost": 0}},
+    )
+    (tmp_path / "job.yaml").write_text(json.dumps(job))
+    run = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "run")
+    console = "".join(capsys.readouterr())
+    for setting in ("spec.model.keep", "spec.rounds.stopWhen"):
+        warning = f"{setting} has no effect, because no evaluation has had a value for error"
+        assert (warning in console, warning in "".join(run.warnings)) == (first_round > 1, first_round > 3)
+    if first_round > 3:
+        with pytest.raises(umbel.UmbelError, match="check that the silos report error"):
+            run.export(tmp_path / "export", best=True)

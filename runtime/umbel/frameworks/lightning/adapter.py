@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from copy import copy
 from typing import Any
 
@@ -12,6 +12,7 @@ import torch
 
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.common.examples import Count, Examples, Loader
+from umbel.frameworks.common.pooled_logs import capture_pooled_metrics
 from umbel.frameworks.common.splits import is_data_module
 from umbel.frameworks.inferred.lightning.hook_changes import numbers_put_back
 from umbel.frameworks.inferred.lightning.stale_reads import noticing_counters
@@ -21,7 +22,6 @@ from umbel.frameworks.trainer_hooks.lightning import interruptible, keep_sigterm
 from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import WholeDataset
-from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import Remark, WithRemarks
 from umbel.sdk.seeding import seed_globals
 
@@ -206,7 +206,7 @@ class LightningAdapter(TrainerAdapter):
         with (
             interruptible(),
             restore_counters,
-            _capture_pooled_metrics(module) as pooled,
+            capture_pooled_metrics(module) as pooled,
             noticing_counters(trainer, notices),
         ):
             run_evaluation(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
@@ -268,24 +268,6 @@ def _average_over_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str
             mean = sum(float(metrics.pop(key)) * count for key, count in weights.items()) / sum(counts)
             metrics.setdefault(name, mean)
     return metrics
-
-
-@contextlib.contextmanager
-def _capture_pooled_metrics(module: Any) -> Iterator[dict[str, list[Pooled]]]:
-    """Collects the results of `umbel.metrics` that the module logs, of which Lightning keeps only the number."""
-    captured: dict[str, list[Pooled]] = {}
-    original = module.log
-
-    def log(name: str, value: Any, *args: Any, **kwargs: Any) -> None:
-        if isinstance(value, Pooled):
-            captured.setdefault(name, []).append(value)
-        original(name, value, *args, **kwargs)
-
-    module.log = log
-    try:
-        yield captured
-    finally:
-        del module.log
 
 
 def _with_loader(data: Any, batches: Loader) -> Any:

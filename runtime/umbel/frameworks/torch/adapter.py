@@ -202,7 +202,7 @@ class TorchAdapter(Adapter, ModelBuilder):
         loader = self._examples.train(ctx)
         managed = self._managed_module(ctx)
         if parameters is not None:
-            managed.load(parameters)
+            managed.load(parameters, ctx)
         probe = Probe(loader, partial(managed.restore, self._client_token), partial(self._train_for_probe, ctx=ctx))
         # The probe draws from a copy of the context, and the seeding is repeated, so that it shifts no random numbers.
         self._loss_is_mean = probe.run(RandomSource.of(changed(ctx), dp_sgd.secret), self._loss_is_mean)
@@ -233,7 +233,7 @@ class TorchAdapter(Adapter, ModelBuilder):
         """Loads the global model, calls `train` for each local epoch, and returns the trained weights."""
         managed = self._managed_module(ctx)
         seed = torch.initial_seed()
-        managed.load(parameters)
+        managed.load(parameters, ctx)
         metrics: dict[str, float] = {}
 
         # What the strategy adds to each gradient: FedProx's μ·(w − anchor), and a correction such as SCAFFOLD's.
@@ -299,7 +299,7 @@ class TorchAdapter(Adapter, ModelBuilder):
             for epoch in self._epochs(ctx):
                 self._call_train(in_training_mode(module), epoch, ctx)
         managed.restore(self._client_token)
-        managed.load(parameters)
+        managed.load(parameters, ctx)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
 
     def _train_epoch(
@@ -386,7 +386,7 @@ class TorchAdapter(Adapter, ModelBuilder):
             self._optimizers(ctx).evaluating(ctx, scheduler_steps_count),
             torch.set_grad_enabled(self._evaluate_needs_grad),
         ):
-            managed.load(parameters)  # last, because an object in ``keep`` may contain the module
+            managed.load(parameters, ctx)  # last, because an object in ``keep`` may contain the module
             try:
                 if dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)

@@ -147,7 +147,7 @@ class LossClient(TorchAdapter):
         training = self._new_training(ctx)
         self._training = training
         if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
-            self._managed_module(ctx).load(parameters)
+            self._managed_module(ctx).load(parameters, ctx)
             call_of(ctx).report.add(*training.compare_with_batches(ctx))
         try:
             update = super()._fit(parameters, ctx)

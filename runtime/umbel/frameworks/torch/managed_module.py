@@ -16,6 +16,7 @@ from umbel.frameworks.common.arguments import build
 from umbel.frameworks.common.model_settings import read_settings
 from umbel.frameworks.inferred.torch.kept_optimizers import KeptOptimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState
+from umbel.frameworks.torch.loss_weights import find_loss_weights, select_kept
 from umbel.frameworks.torch.module_snapshot import FrozenSample, ModuleSnapshot, OriginalTensor, is_frozen
 from umbel.frameworks.torch.tensors import (
     as_received,
@@ -26,7 +27,7 @@ from umbel.frameworks.torch.tensors import (
     unwrapped_state_dict,
 )
 from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
 
 FROZEN_CHANGED = {  # the key: whether the tensor is a parameter
     True: "was frozen when the module was made, so it stays in the silo; the script changed it: let the factory leave "
@@ -59,6 +60,9 @@ class ManagedModule:
         self._last_client_token: object | None = None
         self._originals = [OriginalTensor(tensor) for tensor in (*module.parameters(), *module.buffers())]
         self.buffers = frozenset(_names_of_buffers(module))
+        loss_weights = find_loss_weights(module, self._tensors)
+        self._initial_loss_weights = {name: self._tensors[name].clone() for name in loss_weights}
+        self._received_loss_weights: dict[str, Any] = {}  # by key; these are sent in place of the silo's own
         self._optimizers: KeptOptimizers | None = None
         self.script: ScriptState | None = None  # the client sets it before the first call
 
@@ -86,6 +90,9 @@ class ManagedModule:
         else:
             self.snapshot.save_tensor_values()
             self.snapshot.reset()
+            for name, initial in self._initial_loss_weights.items():
+                if self._keys[name] in self._received_loss_weights:
+                    self._tensors[name].data = initial.to(self._tensors[name].device, copy=True)
         self._last_client_token = client_token
         for original in self._originals:
             original.restore()
@@ -102,7 +109,7 @@ class ManagedModule:
                 if current is not None and current is not original and current.shape == original.shape:
                     original.data = current.detach().to(original.dtype)
 
-    def load(self, parameters: Mapping[str, Any]) -> None:
+    def load(self, parameters: Mapping[str, Any], ctx: Context) -> None:
         """Sets the values. Raises ValueError if the model lacks one of the module's tensors, or has another shape."""
         self._keys = {name: self._find_key(name, parameters) for name in self._tensors}
         for names in self._tied_names:
@@ -111,10 +118,19 @@ class ManagedModule:
                     f"the job's model has no tensor {names[0]!r}, but the module that the factory makes has one; "
                     "if spec.model.initial names a checkpoint, remove it and load the weights in the factory"
                 )
+        call = call_of(ctx)
+        kept = select_kept(set(self._initial_loss_weights), call.local_parameters) if call.dp_sgd is None else set()
+        self._received_loss_weights = {}
         with torch.no_grad():
             for name, key in self._keys.items():
-                if key is not None:
-                    self._load_tensor(name, parameters[key])
+                if key is None:
+                    continue
+                array = parameters[key]
+                if name in kept:
+                    self._received_loss_weights[key] = np.copy(array)
+                    # The silo's own values are still loaded, because all ranks take part in loading each tensor.
+                    array = as_sent(self._tensors[name]).copy()
+                self._load_tensor(name, array)
 
     def _load_tensor(self, name: str, array: Any) -> None:
         self._tensors[name].copy_(self._convert_and_check(name, array))
@@ -223,6 +239,9 @@ class ManagedModule:
         changed them. Unless the weights are ``settable``, it gets an empty mapping."""
         tensors = {key: self._tensors[name] for name, key in self._keys.items() if key is not None and settable}
         arrays = {key: as_sent(tensor) for key, tensor in tensors.items()}
+        for key in tensors.keys() & self._received_loss_weights.keys():
+            arrays[key] = self._received_loss_weights[key].copy()
+            del tensors[key]
         if callback(arrays):
             for key, tensor in tensors.items():
                 tensor.data.copy_(as_received(arrays[key], tensor))
@@ -258,7 +277,8 @@ class ManagedModule:
         return self._arrays_to_send()
 
     def _arrays_to_send(self) -> dict[str, Any]:
-        return {key: as_sent(self._tensors[name]) for name, key in self._keys.items() if key is not None}
+        arrays = {key: as_sent(self._tensors[name]) for name, key in self._keys.items() if key is not None}
+        return arrays | self._received_loss_weights
 
     def differs_from(self, parameters: Mapping[str, Any]) -> bool:
         return not all(np.array_equal(array, parameters[key]) for key, array in self.export_arrays().items())

@@ -186,7 +186,7 @@ class TransformersAdapter(TrainerAdapter):
         self._capture_reference(ctx)
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token).eval()
-        managed.load(parameters)
+        managed.load(parameters, ctx)
         return evaluate_rows(self._make_trainer(module, ctx), batches, dp_sgd.metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:

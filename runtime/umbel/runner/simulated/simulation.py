@@ -30,7 +30,7 @@ from umbel.report.units import as_best
 from umbel.rounds.example_counts import EXAMPLES_CHANGED
 from umbel.rounds.initial_evaluation import WORSE_THAN_INITIAL
 from umbel.rounds.saved_state import WARNINGS
-from umbel.rounds.warnings import SILOS_MISSING
+from umbel.rounds.warnings import METRIC_NOT_REPORTED, SILOS_MISSING
 from umbel.runner import datasets, final_rows
 from umbel.runner.advising_presenter import threshold_text
 from umbel.runner.alone.local import with_simulated_trials
@@ -404,7 +404,11 @@ class _Progress:
                 initial=self._initial,
             )
         )
-        passing = {view.warnings[kind] for kind in (WORSE_THAN_INITIAL, NO_COMPARISON) if kind in view.warnings}
+        passing = {
+            view.warnings[kind]
+            for kind in (WORSE_THAN_INITIAL, NO_COMPARISON, METRIC_NOT_REPORTED)
+            if kind in view.warnings
+        }
         for warning in self._passing_warnings - passing:
             self._run.facts.warnings.remove(warning)
         self._passing_warnings = passing

@@ -52,7 +52,7 @@ class FinalValidation:
         those of the global model."""
         if not (self.is_awaited and self._run.has_global_weights()):
             return
-        metrics = {name: logged[key] for key, name in self._run.metrics.find_names(logged).items()}
+        metrics = {name: logged[key] for key, name in self._run.metrics.find_numbers(logged).items()}
         if not metrics:
             self._client.remark("no metrics", NO_METRICS)
             return

@@ -18,6 +18,7 @@ from typing import Any
 import keras
 import numpy as np
 
+from umbel.frameworks.keras.compute_metrics import ComputeMetrics
 from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.script.errors import ScriptError
@@ -32,6 +33,11 @@ MONITORING_CALLBACKS = (
 )
 CLOSING_SETTINGS = ("use_ema", "restore_best_weights")  # with these, `fit` replaces the weights at its end
 CALLBACK_STATE = ("best", "best_epoch", "best_weights", "wait", "cooldown_counter")
+RUNNING_STATISTICS = ("moving_mean", "moving_variance")
+NOT_POOLED = (
+    "a callback has set {} after the metrics were pooled, so that value is this silo's own, and is not sent; compute "
+    "it with umbel.keras.ComputeMetrics"
+)
 
 
 def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -39,27 +45,30 @@ def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., A
     call = inspect.signature(keras.Model.fit).bind(model, *args, **kwargs).arguments
     call.pop("self")
     held_out = _count_held_out(run, call)
+    callbacks = keras.tree.flatten(call.get("callbacks") or [])
+    metrics = KerasMetrics(run, held_out, [callback for callback in callbacks if isinstance(callback, ComputeMetrics)])
     if run.is_test_silo:
-        return _evaluate_each_model(run, model, call, held_out)
+        return _evaluate_each_model(run, model, call, metrics)
     split = 0 if call.get("validation_data") is not None else call.get("validation_split", 0)
     rows = _get_countable_rows(call.get("x"))
     if split and rows is not None:
         rows = range(_count_training_rows(len(rows), split))
     examples = run.count_examples("examples", rows)
-    user_callbacks = keras.tree.flatten(call.get("callbacks") or [])
+    user_callbacks = [callback for callback in callbacks if not isinstance(callback, ComputeMetrics)]
     call["callbacks"] = [
-        KerasRounds(run, examples, held_out, user_callbacks, partial(_validate, run, model, call, held_out)),
+        KerasRounds(run, examples, metrics, user_callbacks, partial(_validate, run, model, call, metrics)),
         *user_callbacks,
+        keras.callbacks.LambdaCallback(on_epoch_end=metrics.check_pooled),
     ]
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
     history = fit(**call)
     if held_out:
-        _watch_evaluate(run, model, call, held_out)
+        _watch_evaluate(run, model, call, metrics)
     return history
 
 
-def _watch_evaluate(run: TrainerRun, model: Any, fit_call: dict[str, Any], held_out: int) -> None:
+def _watch_evaluate(run: TrainerRun, model: Any, fit_call: dict[str, Any], metrics: KerasMetrics) -> None:
     """Lets a later call of `evaluate` give the final model's metrics, if it has the validation data of `fit`."""
     evaluate = model.evaluate
 
@@ -69,9 +78,9 @@ def _watch_evaluate(run: TrainerRun, model: Any, fit_call: dict[str, Any], held_
         data = [call.arguments.get(name) for name in ("x", "y", "sample_weight")]
         has_same_steps = call.arguments.get("steps") == fit_call.get("validation_steps")
         is_awaited = run.final_validation.is_awaited
-        if is_awaited and has_same_steps and _is_same_data(data, _get_held_out(fit_call, held_out)):
+        if is_awaited and has_same_steps and _is_same_data(data, _get_held_out(fit_call, metrics.held_out)):
             others = keras.tree.flatten(call.arguments.get("callbacks") or [])
-            call.arguments["callbacks"] = [KerasFinalEvaluation(run, held_out), *others]
+            call.arguments["callbacks"] = [KerasFinalEvaluation(run, metrics), *others]
         return evaluate(*call.args, **call.kwargs)
 
     model.evaluate = evaluate_and_report
@@ -122,10 +131,10 @@ def _count_held_out(run: TrainerRun, call: dict[str, Any]) -> int:
     return run.count_examples("held_out", None if call.get("validation_steps") else rows)
 
 
-def _evaluate_each_model(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> Any:
+def _evaluate_each_model(run: TrainerRun, model: Any, call: dict[str, Any], metrics: KerasMetrics) -> Any:
     """Takes the place of `fit` in a test silo."""
     while True:
-        _validate(run, model, call, held_out)
+        _validate(run, model, call, metrics)
         if not run.next_test():
             return keras.callbacks.History()
 
@@ -142,25 +151,51 @@ def _get_held_out(call: dict[str, Any], held_out: int) -> Any:
     return keras.utils.unpack_x_y_sample_weight(data)
 
 
-def _validate(run: TrainerRun, model: Any, call: dict[str, Any], held_out: int) -> None:
+def _validate(run: TrainerRun, model: Any, call: dict[str, Any], metrics: KerasMetrics) -> None:
     """Evaluates the task's model on the held-out data in the ``call`` of `fit`, and reports the metrics."""
-    x, y, weights = _get_held_out(call, held_out)
+    x, y, weights = _get_held_out(call, metrics.held_out)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
     # `KerasTest` loads the task's model, once `evaluate` has built the weights. The 0 is ``verbose``.
-    values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, held_out)], return_dict=True)
-    _pool_metrics(run, model, held_out, values)
+    values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, metrics.held_out)], return_dict=True)
+    metrics.pool(model, values)
 
 
-def _pool_metrics(run: TrainerRun, model: Any, held_out: int, values: dict[str, Any]) -> dict[str, float]:
-    return run.pool_metrics(held_out, _collect_metrics(run, model, values))
+class KerasMetrics:
+    """Collects and pools the metrics of a validation: Keras' own, and those of the `ComputeMetrics` callbacks.
 
+    Attributes:
+        held_out: The number of examples in a validation; 0 if there is none.
+    """
 
-def _collect_metrics(run: TrainerRun, model: Any, values: dict[str, Any]) -> dict[str, Any]:
-    means, remarks = without_counts(values, model)
-    for remark in remarks:
-        run.remark(*remark)
-    return {f"val_{name}": value for name, value in means.items()}
+    def __init__(self, run: TrainerRun, held_out: int, callbacks: list[ComputeMetrics]) -> None:
+        if callbacks and not held_out:
+            raise ScriptError("ComputeMetrics adds to a validation, but `fit` has none; give it validation_data")
+        self.held_out = held_out
+        self._run = run
+        self._callbacks = callbacks
+        self._logged: dict[str, Any] = {}  # the last result of `pool`
+
+    def collect(self, model: Any, values: dict[str, Any]) -> dict[str, Any]:
+        """Returns the silo's metrics by keys such as ``val_loss``, given the ``values`` of Keras' own."""
+        metrics, remarks = without_counts(values, model)
+        for remark in remarks:
+            self._run.remark(*remark)
+        for callback in self._callbacks:
+            metrics.update(callback.function(model))
+        return {f"val_{name}": value for name, value in metrics.items()}
+
+    def pool(self, model: Any, values: dict[str, Any]) -> dict[str, Any]:
+        """Reports a validation, and returns its logs, in which the job's metrics have their pooled values."""
+        own = self.collect(model, values)
+        self._logged = {f"val_{name}": value for name, value in values.items()} | own
+        self._logged |= self._run.pool_metrics(self.held_out, own)
+        return self._logged
+
+    def check_pooled(self, epoch: int, logs: dict[str, Any]) -> None:
+        """Gives a notice for each of the job's metrics that a later callback has added to the logs."""
+        for key in self._run.metrics.find_names(logs).keys() - self._logged.keys():
+            self._run.remark(f"{key} not pooled", NOT_POOLED.format(key))
 
 
 class KerasWeights(Weights):
@@ -181,6 +216,9 @@ class KerasWeights(Weights):
         shapes = {name: tuple(variable.shape) for name, variable in self._variables.items()}
         untrained = [name for name, variable in self._variables.items() if not variable.trainable]
         self.description = ModelDescription(shapes, [[name] for name in shapes], untrained)
+
+    def find_plain_buffers(self) -> Collection[str]:
+        return {name for name in self.description.buffers if self._variables[name].name not in RUNNING_STATISTICS}
 
     def _sync_variables(self) -> None:
         """Writes back the values that `fit` holds outside the variables under JAX. Reading ``model`` does that."""
@@ -226,26 +264,26 @@ class KerasTest(keras.callbacks.Callback):  # type: ignore[misc]
 class KerasFinalEvaluation(keras.callbacks.Callback):  # type: ignore[misc]
     """The first callback of an `evaluate` after `fit`. So it still sees an average that another has swapped in."""
 
-    def __init__(self, run: TrainerRun, held_out: int) -> None:
+    def __init__(self, run: TrainerRun, metrics: KerasMetrics) -> None:
         super().__init__()
         self._run = run
-        self._held_out = held_out
+        self._metrics = metrics
 
     def on_test_end(self, logs: Any = None) -> None:
-        self._run.final_validation.report(lambda: self._held_out, _collect_metrics(self._run, self.model, logs))
+        self._run.final_validation.report(lambda: self._metrics.held_out, self._metrics.collect(self.model, logs))
 
 
 class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
     """The first of the callbacks, so that the others see the global model and the pooled metrics."""
 
     def __init__(
-        self, run: TrainerRun, examples: int, held_out: int, others: list[Any], validate: Callable[[], None]
+        self, run: TrainerRun, examples: int, metrics: KerasMetrics, others: list[Any], validate: Callable[[], None]
     ) -> None:
         super().__init__()
         self._run = run
         self._validate = validate
         self._examples = examples
-        self._held_out = held_out
+        self._metrics = metrics
         self._monitoring = [callback for callback in others if isinstance(callback, MONITORING_CALLBACKS)]
         self._is_cut_short = False
         self._best_paths: dict[int, str] = {}  # by a ModelCheckpoint's place in `_monitoring`
@@ -280,7 +318,7 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         def save(path: Path) -> None:
             path.write_text(str(epoch))
 
-        if self._held_out and self._run.begin_initial_validation():
+        if self._metrics.held_out and self._run.begin_initial_validation():
             self._validate()
         self._run.begin_round(math.ceil((self.params["steps"] or 0) / self.model.steps_per_execution), save)
 
@@ -304,7 +342,7 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         self.on_test_begin()  # it ends the round if the epoch had no validation
         values = {key.removeprefix("val_"): value for key, value in logs.items() if key.startswith("val_")}
         if values:
-            logs.update(_pool_metrics(self._run, self.model, self._held_out, values))
+            logs.update(self._metrics.pool(self.model, values))
         self._last_epoch = (epoch + 1, logs)
         self.model.stop_training |= self._run.is_over
 

@@ -7,6 +7,7 @@ tests of deadlines, restarts and the initial model fail if that changes.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import inspect
 import math
@@ -17,6 +18,7 @@ from typing import Any
 
 import torch
 
+from umbel.frameworks.common.pooled_logs import capture_pooled_metrics
 from umbel.script.checkpoint import default_generator_states, restore_default_generators
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
@@ -175,6 +177,17 @@ class LightningValidations:
 
     def __init__(self, run: TrainerRun) -> None:
         self._run = run
+        self._capture = contextlib.ExitStack()
+        self._pooled: dict[str, list[float]] = {}  # the results of `umbel.metrics` that this validation has logged
+
+    def on_validation_epoch_start(self, trainer: Any, module: Any) -> None:
+        if not trainer.sanity_checking:
+            self._capture.close()
+            callbacks = [callback for callback in trainer.callbacks if getattr(callback, "log", None) == module.log]
+            self._pooled = self._capture.enter_context(capture_pooled_metrics(module, *callbacks))
+
+    def teardown(self, trainer: Any, module: Any, stage: str) -> None:
+        self._capture.close()
 
     def _count_held_out(self, trainer: Any) -> int:
         # The float 1.0 means all batches, and the int 1 a single one.
@@ -183,11 +196,14 @@ class LightningValidations:
         return self._run.count_examples("held_out", loader)
 
     def _collect_metrics(self, trainer: Any) -> dict[str, Any]:
+        self._capture.close()
         logged: dict[str, Any] = trainer.callback_metrics
+        pooled = {key: self._pooled[key] for key in self._run.metrics.find_names(logged) if key in self._pooled}
         # Without ``sync_dist``, each rank has logged the mean of its own part.
         if isinstance(getattr(trainer.val_dataloaders, "sampler", None), torch.utils.data.DistributedSampler):
             logged = self._run.metrics.average_over_ranks(logged)
-        return logged
+            pooled = self._run.metrics.gather_pooled(pooled)
+        return logged | self._run.metrics.merge_pooled(pooled)
 
     def _pool_metrics(self, trainer: Any) -> dict[str, float]:
         return self._run.pool_metrics(self._count_held_out(trainer), self._collect_metrics(trainer))

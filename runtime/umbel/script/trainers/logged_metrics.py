@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from umbel.metrics import Totals
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
+from umbel.sdk.reported_metrics import NotANumber, as_float
 
 PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
@@ -27,6 +30,18 @@ class LoggedMetrics:
                 names[key] = name
         return names
 
+    def find_numbers(self, logged: Mapping[str, Any]) -> dict[str, str]:
+        """Returns `find_names` of the keys whose value is one number, and gives a notice for the others."""
+        names = {}
+        for key, name in self.find_names(logged).items():
+            try:
+                as_float(logged[key])
+                names[key] = name
+            except NotANumber as error:
+                remedy = "log one number, as with F1Score(average='macro'), or use umbel.metrics"
+                self._client.remark(f"{key} dropped", f"{key} {error}, so it is not sent; {remedy}")
+        return names
+
     def check_monitored(self, keys: Iterable[str]) -> None:
         """Raises ScriptError unless the job pools each metric by which the trainer decides something."""
         for key in keys:
@@ -42,3 +57,27 @@ class LoggedMetrics:
         if any(values.keys() != by_rank[0].keys() for values in by_rank):
             raise ScriptError("the ranks log different metrics; log those of the job at every rank")
         return {key: sum(values[key] for values in by_rank) / len(by_rank) for key in by_rank[0]}
+
+    def gather_pooled(self, parts: dict[str, list[float]]) -> dict[str, list[float]]:
+        """Returns the results of `umbel.metrics` that all ranks have logged, by key."""
+        by_rank = self._client.gather(parts)
+        gathered = {}
+        for key, own in parts.items():
+            of_ranks = [logged.get(key, []) for logged in by_rank]
+            # If the script has gathered the predictions itself, every rank has the counts of the whole silo.
+            is_replicated = len({pickle.dumps(values) for values in of_ranks}) == 1
+            gathered[key] = own if is_replicated else [value for values in of_ranks for value in values]
+        return gathered
+
+    def merge_pooled(self, parts: Mapping[str, list[float]]) -> dict[str, float]:
+        """Adds up the results of `umbel.metrics` for the batches or ranks of one validation."""
+        merged = {key: values[0] for key, values in parts.items() if len(values) == 1}
+        for key in parts.keys() - merged.keys():
+            totals = Totals()
+            try:
+                for value in parts[key]:
+                    totals.add({key: value})
+                merged |= totals.result()
+            except ValueError as error:
+                self._client.remark(f"{key} not pooled", f"{key} is sent as a plain mean: {error}")
+        return merged

@@ -332,7 +332,7 @@ class TrainerRun(ScriptRun):
 
     def pool_metrics(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
         """Reports those of a trainer's metrics that the job has. Returns their pooled values, by the same keys."""
-        names = self.metrics.find_names(logged)
+        names = self.metrics.find_numbers(logged)
         if not names:
             if self.state is not RunState.REPORTED:
                 self.remark("no metrics", NO_METRICS)

@@ -28,8 +28,8 @@ from umbel.job import FederatedJob
 from umbel.manifest.checks.privacy_conflicts import BOUND
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
-from umbel.rounds.attempt import BUDGET_SPENT
-from umbel.rounds.reasons import FAILED_AFTER_LOOP, LATE_REPORT
+from umbel.rounds.attempt import BUDGET_SPENT, LATE_REPORT
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import messages
 from umbel.server.code_check import served_digests

@@ -14,6 +14,7 @@ from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.frameworks.torch.parallel.rank_group import RankGroup
 from umbel.frameworks.torch.tensors import SHARDED, as_received, as_sent, unwrapped_state_dict
 from umbel.sdk.api import ReturnError, Unsupported
+from umbel.sdk.context import Context
 
 DIVERGED = (
     "differs between the ranks after training, so they have not averaged its gradients; call the module that `train` "
@@ -51,9 +52,9 @@ class DistributedModule(ManagedModule):
                 raise Unsupported(f"the script replaced the parameter {name!r}; with `parallel`, change it in place")
         super()._sync_replaced_tensors()
 
-    def load(self, parameters: Mapping[str, Any]) -> None:
+    def load(self, parameters: Mapping[str, Any], ctx: Context) -> None:
         self._received = parameters
-        super().load(parameters)
+        super().load(parameters, ctx)
 
     def _load_tensor(self, name: str, array: Any) -> None:
         value = self._convert_and_check(name, array) if self._group.rank == 0 else None
@@ -92,7 +93,7 @@ class DistributedModule(ManagedModule):
             if key is not None:
                 full = self._group.gather(self._tensors[name])
                 if self._group.rank == 0:
-                    yield key, as_sent(full)
+                    yield key, self._received_loss_weights.get(key, as_sent(full))
 
     def _require_equal_replicas(self) -> None:
         """Raises Unsupported at all ranks if a replicated parameter differs between them."""

@@ -1,0 +1,40 @@
+"""Collects the results of `umbel.metrics` that are passed to Lightning's `log`, which keeps only their numbers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+from umbel.sdk.pooled import Pooled
+
+
+class _RecordingLog:
+    """A replacement for one object's `log`."""
+
+    def __init__(self, log: Any, captured: dict[str, list[float]]) -> None:
+        self._log = log
+        self._captured = captured
+
+    def __call__(self, name: str, value: Any, *args: Any, **kwargs: Any) -> None:
+        if isinstance(value, Pooled):
+            self._captured.setdefault(name, []).append(value)
+        self._log(name, value, *args, **kwargs)
+
+    def __reduce__(self) -> Any:
+        """Gives the original method to a module that is copied or saved during its validation."""
+        return self._log.__reduce__()
+
+
+@contextlib.contextmanager
+def capture_pooled_metrics(*owners: Any) -> Iterator[dict[str, list[float]]]:
+    """Yields a dict that collects the pooled metrics which these modules or callbacks log, by name."""
+    captured: dict[str, list[float]] = {}
+    with contextlib.ExitStack() as restore:
+        for owner in owners:
+            if "log" in vars(owner):  # Lightning assigns the module's method to each callback
+                restore.callback(setattr, owner, "log", owner.log)
+            else:
+                restore.callback(delattr, owner, "log")
+            owner.log = _RecordingLog(owner.log, captured)
+        yield captured

@@ -1,0 +1,119 @@
+"""Values that user code computes from its data: class weights and other buffers."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from contexts import make_context
+
+import umbel.torch
+from umbel.frameworks.torch.managed_module import ManagedModule
+from umbel.privacy.dp_sgd import DpSgd
+from umbel.script.loop_run import LoopRun
+from umbel.script.messages import ScriptTask
+
+from .played_silo import PlayedSilo
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
+
+
+class Network(torch.nn.Module):
+    def __init__(self, weight: float = 1, mean: float = 0) -> None:
+        super().__init__()
+        self.logit = torch.nn.Parameter(torch.zeros(1))
+        self.binary = torch.nn.BCEWithLogitsLoss(pos_weight=torch.full((1,), float(weight)))
+        self.classes = torch.nn.CrossEntropyLoss(weight=torch.full((2,), float(weight)))
+        self.norm = torch.nn.BatchNorm1d(1)
+        self.register_buffer("mean", torch.tensor(float(mean)))
+
+    def step(self) -> None:
+        """From a logit of 0, one step on a positive example leads to half of ``pos_weight``."""
+        self.binary(self.logit, torch.ones(1)).backward()
+        self.logit.data -= self.logit.grad
+
+
+class NotingSilo(PlayedSilo):
+    def remark(self, about: str, text: str) -> None:
+        self.remarks.add(text)
+
+
+@pytest.fixture(autouse=True)
+def _without_opacus(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "opacus", raising=False)  # another test may have imported it
+
+
+def initial_model() -> dict[str, Any]:
+    return {name: tensor.numpy() for name, tensor in Network().state_dict().items()}
+
+
+def train_one_round(module: Network, folder: Path, **task: Any) -> PlayedSilo:
+    silo = NotingSilo(**task)
+    silo.task, silo.checkpoints, silo.model = ScriptTask("initial"), folder, initial_model()
+    run = LoopRun(silo)
+    for _ in run.rounds(range(1), module, 10, [], 1):
+        module.step()
+        run.exchange({})
+        run.report(10, {"loss": 1.0})
+    return silo
+
+
+def test_a_script_trains_with_its_own_class_weights_and_does_not_send_them(tmp_path: Path) -> None:
+    module = Network(weight=19)
+    silo = train_one_round(module, tmp_path)
+    assert (silo.model["logit"].item(), silo.losses, silo.remarks) == (9.5, [1], set())
+    assert (silo.model["binary.pos_weight"].tolist(), silo.model["classes.weight"].tolist()) == ([1], [1, 1])
+    assert (module.binary.pos_weight.tolist(), module.classes.weight.tolist()) == ([19], [19, 19])
+
+
+def test_with_opacus_they_are_replaced_with_a_notice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "opacus", None)  # stands in for its slow import
+    silo = train_one_round(Network(weight=19), tmp_path)
+    assert silo.model["logit"].item() == 0.5
+    assert "'binary.pos_weight', 'classes.weight'" in "".join(silo.remarks)
+
+
+def test_private_class_weights_come_from_the_silos_state(tmp_path: Path) -> None:
+    assert train_one_round(Network(weight=19), tmp_path, local_parameters=["binary.*"]).model["logit"].item() == 0.5
+
+
+@pytest.mark.parametrize(("mean", "from_file", "notices"), [(60, False, 1), (60, True, 0), (0, False, 0)])
+def test_another_replaced_buffer_gets_a_notice(tmp_path: Path, mean: float, from_file: bool, notices: int) -> None:
+    module = Network(mean=mean)
+    module.norm(torch.tensor([[1.0], [5.0]]))
+    silo = train_one_round(module, tmp_path, starts_from_file=from_file)
+    assert ["this silo's 'mean' with other values" in text for text in silo.remarks] == [True] * notices
+    assert module.mean == 0
+
+
+def test_a_client_trains_with_its_own_class_weights_and_does_not_send_them() -> None:
+    def train(module: Network, batches: Any) -> None:
+        for _ in batches:
+            module.step()
+
+    loader = torch.utils.data.DataLoader(torch.zeros(1))
+    app = umbel.torch.federate(Network(weight=19), train, lambda module, batches: {}, lambda ctx: (loader, loader))
+    sent = app.fit(initial_model(), make_context(round=1)).parameters
+    assert (sent["logit"].item(), sent["binary.pos_weight"].item()) == (9.5, 1)
+
+
+def test_under_dp_sgd_a_client_gets_the_jobs_class_weights() -> None:
+    module = Network(weight=19)
+    ManagedModule(module).load(initial_model(), make_context(dp_sgd=DpSgd(1.0, [])))
+    assert module.binary.pos_weight.item() == 1
+
+
+def test_virtual_clients_do_not_inherit_each_others_class_weights() -> None:
+    managed = ManagedModule(Network(weight=3))
+    seen = []
+    for client in ("first", "first", "second"):
+        module = managed.restore(client)
+        managed.load(initial_model(), make_context())
+        seen.append(module.binary.pos_weight.item())
+        module.binary.pos_weight = torch.tensor([19.0])
+        np.testing.assert_equal(managed.export_arrays(), initial_model())
+    assert seen == [3, 19, 3]
