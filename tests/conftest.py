@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -31,6 +32,20 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     """One API server for each worker and the whole session. Every test makes its own namespaces."""
     with serving(tmp_path_factory.mktemp("api")) as started:
         yield started
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Keeps the garbage collector from scanning the imported modules repeatedly, during collection and afterwards."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+        # `federate` searches the heap, and would not see frozen objects such as a test module's globals.
+        if not any(item.get_closest_marker("frameworks") for item in session.items):
+            gc.collect()
+            gc.freeze()
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
