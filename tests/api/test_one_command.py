@@ -160,9 +160,8 @@ def test_a_restart_from_another_shell_loses_no_proxy(hospital: Hospital, monkeyp
     assert hospital.join("--cron").returncode == 0
     running = hospital.agents()
     monkeypatch.delenv("no_proxy")
-    refused = hospital.run(UMBEL, "agent", "service", "--cron", "--start")
-    assert (refused.returncode, hospital.agents()) == (2, running)
-    assert "would lose no_proxy" in refused.stderr
+    assert hospital.run(UMBEL, "agent", "service", "--cron", "--start").returncode == 0
+    assert hospital.agents() != running
     assert "no longer has no_proxy" in hospital.run(UMBEL, "agent", "service", "--cron").stdout
     assert hospital.run(UMBEL, "agent", "service", "--cron", "--start").returncode == 0
 

@@ -21,6 +21,7 @@ from umbel_operator.agent.backends.kubernetes import datasets
 from umbel_operator.agent.backends.kubernetes.manifests import Outlet
 from umbel_operator.agent.backends.selection import route_fault
 from umbel_operator.agent.confinement.in_pod import probe_warning
+from umbel_operator.agent.decisions import image_patterns
 from umbel_operator.agent.decisions.joining import JoinError
 from umbel_operator.agent.join import credentials
 from umbel_operator.agent.join.client import skew_fault
@@ -80,7 +81,21 @@ def failed(results: list[CheckResult]) -> bool:
 
 def policy(site: SiteFile) -> CheckResult:
     """A policy that allows nothing is safe, but then no job ever runs, so the administrator is told."""
-    return "the policy", "" if site.policy.images else "allows no image: name patterns in policy.images"
+    patterns = site.policy.images
+    if not patterns:
+        return "the policy", "allows no image: name patterns in policy.images"
+    if site.policy.require_digest and not any(image_patterns.can_match_digest(one, with_tag=True) for one in patterns):
+        return "the policy", f"no pattern in policy.images matches a job's image; {image_patterns.REMEDY}"
+    return "the policy", ""
+
+
+def pattern_warnings(site: SiteFile) -> list[str]:
+    """Names the image patterns that are probably mistakes, even if the policy as a whole allows some jobs."""
+    return [
+        f"warning: policy.images: {pattern} matches no image from `umbel build`; {image_patterns.REMEDY}"
+        for pattern in site.policy.images
+        if site.policy.require_digest and not image_patterns.can_match_digest(pattern)
+    ]
 
 
 async def route(agent: CheckedAgent) -> list[CheckResult]:

@@ -38,7 +38,7 @@ def dataset_fault(dataset: SiteDataset, abilities: Abilities) -> str:
     mounted = list(filter(None, (dataset.path, *(volume.path for volume in dataset.volumes))))
     for path in (*mounted, *(str(variable.file) for variable in dataset.secret_env)):
         if not os.access(path, os.R_OK):
-            return f"{path} is missing, or cannot be read; correct the site file, or the permissions"
+            return f"{path} is missing, or cannot be read; correct the path, or its permissions"
         if path in mounted and not _permits_reading(path, user):
             return _describe_unreadable(path, path, user)
     if dataset.path and os.path.isdir(dataset.path):

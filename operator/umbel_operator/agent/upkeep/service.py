@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -49,6 +51,16 @@ def script(command: Sequence[str], environment: Mapping[str, str]) -> str:
         names.remove("XDG_RUNTIME_DIR")
     exports = [f"export {name}={shlex.quote(environment[name])}\n" for name in names]
     return f"#!/bin/sh\n{''.join(exports)}exec {shlex.join(command)}\n"
+
+
+def read_variables(text: str) -> dict[str, str]:
+    """Returns the variables of `KEPT` that a unit or a script sets."""
+    variables: dict[str, str] = {}
+    for keyword, line in re.findall(r"^(Environment=|export )(.*)", text, re.MULTILINE):
+        with contextlib.suppress(ValueError):  # somebody has edited it
+            words = shlex.split(line if keyword == "export " else line.replace("%%", "%"))
+            variables.update(word.split("=", 1) for word in words)
+    return {name: value for name, value in variables.items() if name in KEPT}
 
 
 def crontab(program: str, lock: str, log: str) -> str:

@@ -158,6 +158,9 @@ def _check_without_agent(site: SiteFile, folder: Path) -> int:
     if context.get_parameter_source("state_dir") is ParameterSource.COMMANDLINE and not context.params["image"]:
         raise CliError(f"--state-dir {folder}: no agent has joined or run there; to check only the file, leave it out")
     sources = asyncio.run(check_sources(site))
+    policy = check.policy(site)
+    if site.policy.images and check.failed([policy]):
+        sources = [policy, *sources]
     if site.container is not None:  # so that the engine and the datasets can be set up before the silo joins
         code = _show(check_containers(site) + sources)
         click.echo("the hub was not checked, since no agent has joined or run here", err=True)
@@ -242,6 +245,8 @@ def _describe(site: SiteFile, site_file: Path | None, backend: BackendName) -> N
     click.echo("it leaves to the hub:" if choices else "it leaves nothing to the hub")
     for choice in choices:
         click.echo(f"  {choice}")
+    for warning in check.pattern_warnings(site):
+        click.echo(warning, err=True)
     if not site.policy.scripts:
         remedy = 'to allow them, add `scripts: ["*"]` to its policy'
         click.echo(f"warning: it refuses every job that is a script (spec.app.script); {remedy}", err=True)

@@ -85,7 +85,7 @@ def join_command(
         path = (site_file or _find_site_file(invitation.silo, folder)).expanduser().absolute()
         text, site = _read_or_compose(path, invitation.silo, data, images, container or "podman")
         options = [f"--site={path}", f"--backend={backend_of(site, None)}", f"--state-dir={folder}"]
-        service = AgentService(site.silo, folder, options, cron)
+        service = AgentService(site.silo, folder, options, cron).with_installed_variables()
         if start:
             service.check()
         _check_silo(site, path, invitation, folder)
@@ -136,6 +136,8 @@ def _check_silo(site: SiteFile, path: Path, bundle: Bundle, folder: Path) -> Non
     fault."""
     uses_entrance = is_entrance(bundle.url)
     _require_good([(str(path), route_fault(site, through_entrance=uses_entrance)), check.policy(site)])
+    for warning in check.pattern_warnings(site):
+        click.echo(warning, err=True)
     if site.container is not None:
         try:
             engine.ask_abilities(site.container.program)

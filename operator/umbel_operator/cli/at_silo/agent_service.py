@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -39,6 +39,9 @@ HELP = """Keep an agent running after you have logged out, and start it again wh
 
 Takes the options of `umbel agent run`, and writes a systemd user unit that runs it with them; or, with --cron, a script
 for your crontab. With --start, it also starts or restarts the agent. Otherwise the commands for that are printed.
+
+The service gets this shell's PATH, proxy and container settings. With --start, it also keeps those that it has and this
+shell lacks. To drop them, first run the command without --start.
 """
 CRON_HELP = "Use cron, for a machine on which systemd runs no user services."
 HAND_GIVEN = ("--hub", "--join", "--audit-log", "--http")  # options that no default brings back
@@ -48,13 +51,14 @@ START_HELP = "Start the agent as a service, and return when the hub has heard it
 @dataclass(frozen=True, slots=True)
 class AgentService:
     """The service of the agent whose state is in ``folder``. ``options``: those of `umbel agent run`, with absolute
-    paths. ``hub``: the kubeconfig among them, if any."""
+    paths. ``hub``: the kubeconfig among them, if any. ``inherited``: variables from the installed service."""
 
     silo: str
     folder: Path
     options: Sequence[str]
     cron: bool
     hub: Path | None = None
+    inherited: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def manager(self) -> ServiceManager:
@@ -64,7 +68,20 @@ class AgentService:
     def text(self) -> str:
         """The unit or the script, with this shell's variables."""
         words = [sys.executable, "-m", "umbel", "agent", "run", *self.options]
-        return service.script(words, _environment()) if self.cron else service.unit(self.silo, words, _environment())
+        variables = {**self.inherited, **_environment()}
+        return service.script(words, variables) if self.cron else service.unit(self.silo, words, variables)
+
+    def with_installed_variables(self) -> AgentService:
+        """Keeps the installed service's variables that this shell lacks, so that a restart works from any shell."""
+        try:
+            installed = service.read_variables(self.manager.file.read_text(errors="replace"))
+        except OSError:  # there is no service yet, or `check` reports the error
+            return self
+        inherited = {}
+        for name, value in installed.items():
+            # An old https_proxy must not override the shell's HTTPS_PROXY, or the reverse.
+            inherited[name] = os.environ.get(name.swapcase(), value) if name.lower().endswith("_proxy") else value
+        return replace(self, inherited=inherited)
 
     def write(self, path: Path) -> Callable[[str], None]:
         """Writes the unit or the script. Returns the function that prints further messages."""
@@ -79,7 +96,7 @@ class AgentService:
 
     def check(self) -> None:
         """Raises CliError if the service could not be started, would be the agent's second, or would lose a setting
-        such as its proxy. Changes nothing."""
+        such as its --hub. Changes nothing."""
         manager = self.manager
         installed = installed_service.service_files(self.silo, self.folder)
         for other in (file for file in installed if file != manager.file):
@@ -160,6 +177,7 @@ def command(run: click.Command) -> click.Command:
         elif output or options["hub_secret"]:
             raise CliError("--start: does not go with -o or --hub-secret; leave it out, and run what is printed")
         else:
+            agent = agent.with_installed_variables()
             agent.check()
             agent.start()
 

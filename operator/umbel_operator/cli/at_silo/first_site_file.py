@@ -13,6 +13,7 @@ import yaml
 
 from umbel.common.files import synced
 from umbel.errors import CliError
+from umbel_operator.agent.decisions import image_patterns
 from umbel_operator.agent.settings.site import SiteError, SiteFile, load, parse
 
 TEMPLATE = """\
@@ -51,9 +52,8 @@ def default_site_file(silo: str) -> Path:
 def compose(silo: str, data: Sequence[str], images: Sequence[str], program: str) -> tuple[str, SiteFile]:
     """Returns the file's text, and what it says. Raises CliError for a wrong option."""
     for pattern in images:
-        if pattern.startswith("/") or "://" in pattern or not any(sign in pattern for sign in "@*"):
-            remedy = "jobs name images by digest, so write it like 'images.example.org/study@*'"
-            raise CliError(f"--images {pattern}: matches no job's image; {remedy}")
+        if not image_patterns.can_match_digest(pattern):
+            raise CliError(f"--images {pattern}: matches no job's image; {image_patterns.REMEDY}")
     paths = _parse_datasets(data)
     text = TEMPLATE.format(
         silo=_quote(silo),

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from commands import umbel
 
 from umbel_operator.cli.at_silo.agent import agent
+from umbel_operator.cli.at_silo.agent_service import AgentService
 
 ODD = "a folder, 100% $HOME"
 
@@ -110,3 +111,18 @@ def test_only_a_runtime_folder_that_the_site_chose_is_missed(
     umbel(*command)
     monkeypatch.delenv("XDG_RUNTIME_DIR")
     assert ("no longer has XDG_RUNTIME_DIR" in umbel(*command)) == is_missed
+
+
+@pytest.mark.parametrize("cron", [False, True])
+def test_a_restart_keeps_variables_that_the_shell_lacks(
+    cron: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("HTTPS_PROXY", raising=False)
+    monkeypatch.setenv("https_proxy", "http://ada:it's%40\\\"$x@old.example.org")
+    service = AgentService("hospital-a", tmp_path, [], cron)
+    service.write(service.manager.file)
+    monkeypatch.delenv("https_proxy")
+    assert service.with_installed_variables().text == service.manager.file.read_text()
+    monkeypatch.setenv("HTTPS_PROXY", "http://new.example.org")
+    assert "old.example.org" not in service.with_installed_variables().text
