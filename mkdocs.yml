@@ -131,6 +131,7 @@ nav:
       - hub/entrance.md
       - hub/monitoring.md
       - hub/backup.md
+      - disk-space.md
       - More guides:
           - hub/platforms.md
           - hub/failures.md
