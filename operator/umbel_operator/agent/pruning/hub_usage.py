@@ -58,6 +58,8 @@ async def ask_hub(agent: check.CheckedAgent) -> HubUsage:
 
 
 async def _ask_directly(agent: check.CheckedAgent) -> HubUsage:
+    if agent.pods and await check.is_out_of_reach(agent):
+        raise CliError("its entrance has a name only inside the cluster")
     async with check.open_route(agent) as (results, credentials):
         for step, fault in results:
             if fault:
@@ -79,7 +81,7 @@ async def _ask_directly(agent: check.CheckedAgent) -> HubUsage:
 
 
 async def _ask_in_pod(agent: check.CheckedAgent, cluster: kube.Kube) -> HubUsage:
-    command = ["python3", "-P", "-m", __name__, agent.secret, agent.given_secret]
+    command = ["python3", "-P", "-m", __name__, *filter(None, (agent.secret, agent.given_secret))]
     for pod in await cluster.list(kube.POD, agent.namespace, selector=agent.pods):
         if (pod.get("status") or {}).get("phase") == "Running":
             blocks = read(cluster, agent.namespace, pod["metadata"]["name"], AGENT_CONTAINER, command)
@@ -87,7 +89,7 @@ async def _ask_in_pod(agent: check.CheckedAgent, cluster: kube.Kube) -> HubUsage
     raise CliError("it is not running")
 
 
-async def _answer_in_pod(secret: str, given_secret: str) -> HubUsage:
+async def _answer_in_pod(secret: str, given_secret: str = "") -> HubUsage:
     cluster = kube.Kube.in_cluster()
     try:
         agent = check.CheckedAgent(

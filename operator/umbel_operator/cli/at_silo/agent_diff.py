@@ -129,7 +129,7 @@ def _parse(name: str) -> ImageReference:
 
 def _command_lines(earlier: ImageAnswer, request: ApprovalRequest) -> Iterator[str]:
     if earlier.client not in ("", request.client):
-        yield escaped(f"The job runs other code of it: {as_it_runs(earlier.client)} -> {as_it_runs(request.client)}")
+        yield escaped(f"The job's command has changed: {as_it_runs(earlier.client)} -> {as_it_runs(request.client)}")
 
 
 def _announce(layer: Layer) -> None:
