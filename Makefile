@@ -62,7 +62,7 @@ SYSTEM := (api or cluster or slurm or system)
 LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
 SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
-        $(addprefix tests/unit/,analytics faults frameworks secure_aggregation operator/promises simulation tables)
+        $(addprefix tests/unit/,analytics evaluation faults frameworks secure_aggregation operator/promises simulation tables)
 SMOKE := tests/examples tests/script tests/test_suites.py
 ADAPTERS := tests/unit/frameworks tests/flower
 INSTALL := tests/charts tests/cluster/test_entrance.py

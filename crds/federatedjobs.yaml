@@ -296,6 +296,11 @@ spec:
                 its entry in spec.metrics'.format([self.model.keep.metric])
               fieldPath: .model.keep.metric
             - rule: >-
+                !has(self.results.subgroups) || size(self.silos) > 0 && self.silos.all(s, has(s.role)
+                && s.role == 'Evaluate')
+              message: 'is only for an evaluation job; give every silo role: Evaluate, or leave it out'
+              fieldPath: .results.subgroups
+            - rule: >-
                 !(self.strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] &&
                 (!self.privacy.allowIndividualRelease)) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] && (!oldSelf.value().privacy.allowIndividualRelease)
@@ -927,7 +932,8 @@ spec:
               fieldPath: .results.bySilo
             - rule: >-
                 !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (!self.results.bySilo
-                && has(self.privacy.secureAggregation)))
+                && has(self.privacy.secureAggregation) && !(size(self.silos) > 0 && size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')) == size(self.silos))))
               message: 'false with secure aggregation is incompatible with spec.silos[].role: Evaluate,
                 whose metrics are not masked; set it to true, to which every silo has to consent'
               fieldPath: .results.bySilo
@@ -945,9 +951,9 @@ spec:
               fieldPath: .prepare
             - rule: >-
                 !((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
-                == size(self.silos)) && (has(self.privacy.secureAggregation)))
-              message: 'privacy.secureAggregation is incompatible with spec.silos[].role: Evaluate in
-                every silo, as nothing would be masked; leave it out'
+                == size(self.silos)) && (self.results.bySilo && has(self.privacy.secureAggregation)))
+              message: 'secure aggregation with results.bySilo is incompatible with spec.silos[].role:
+                Evaluate in every silo, as nothing would be masked; leave one of the two out'
               fieldPath: .privacy.secureAggregation
             - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.evaluation.initial)
                 && self.evaluation.initial))'
@@ -3203,6 +3209,33 @@ spec:
                     items:
                       type: string
                       enum: [Alone, BestAlone, Initial]
+                  subgroups:
+                    description: 'In a job whose silos all have role: Evaluate, the levels of each variable
+                      by which `umbel.metrics.by_subgroup` splits metrics, as in {sex: [female, male]}.
+                      At most 24 levels in total. Small levels are merged with their neighbors in this
+                      order, and unknown values form a last level, `missing`. Default: none.'
+                    type: object
+                    minProperties: 1
+                    maxProperties: 4
+                    x-kubernetes-validations:
+                    - rule: self.map(v, size(self[v])).sum() <= 24
+                      message: has more than 24 levels in total; merge levels, or leave a variable out
+                    - rule: >-
+                        self.all(v, !('missing' in self[v]))
+                      message: lists the level missing, which every variable has anyway; leave it out
+                    - rule: self.all(v, self[v].all(a, self[v].exists_one(b, a == b)))
+                      message: lists a level twice; list it once
+                    - rule: self.all(key, 1 <= key.size() && key.size() <= 63)
+                      message: a key is empty or has more than 63 characters; use 1 to 63
+                    additionalProperties:
+                      type: array
+                      minItems: 1
+                      maxItems: 24
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                        minLength: 1
+                        maxLength: 63
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.compareWith) ? has(oldSelf.compareWith) && self.compareWith == oldSelf.compareWith
@@ -3211,6 +3244,12 @@ spec:
                     one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .compareWith
+                - rule: 'has(self.subgroups) ? has(oldSelf.subgroups) && self.subgroups == oldSelf.subgroups
+                    : !has(oldSelf.subgroups)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .subgroups
               limits:
                 description: Limits on what one member sends.
                 type: object
@@ -3344,8 +3383,9 @@ spec:
                       description: 'Evaluate makes it a test silo: it evaluates the models, needs no training
                         data, and counts toward no quorum of a round. Its metrics are kept apart, and
                         never choose the best model or stop the job. It needs privacy.minExamples held-out
-                        examples. With fewer than privacy.minCohort test silos, or with secure aggregation,
-                        set results.bySilo. Test silos cannot change while the job runs. Default: Train.'
+                        examples. With fewer than privacy.minCohort test silos, or with secure aggregation
+                        beside training silos, set results.bySilo. Test silos cannot change while the
+                        job runs.'
                       type: string
                       enum: [Train, Evaluate]
                     config:

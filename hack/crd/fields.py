@@ -60,7 +60,7 @@ def _node(field: Node, path: str, rules: dict[str, list[Node]]) -> Node:
         node["properties"] = dict(_properties(found, path, rules))
     elif "items" in found:
         items = _node(found["items"], f"{path}[]", rules)
-        ordered = path.startswith(("spec.analysis.", "spec.app.args"))
+        ordered = path.startswith(("spec.analysis.", "spec.app.args", "spec.results.subgroups"))
         node |= _list_type({} if ordered else items) | {"items": items}
     elif found["type"] == "object":
         values = found.get("additionalProperties") or next(iter(found["patternProperties"].values()))

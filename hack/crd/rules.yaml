@@ -248,6 +248,17 @@ spec:
     'nothing says which values of %s are better; add better: Higher, or better: Lower, to its entry in
     spec.metrics'.format([self.model.keep.metric])
   fieldPath: .model.keep.metric
+- rule: "!has(self.results.subgroups) || size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role == 'Evaluate')"
+  message: "is only for an evaluation job; give every silo role: Evaluate, or leave it out"
+  fieldPath: .results.subgroups
+
+spec.results.subgroups:
+- rule: self.map(v, size(self[v])).sum() <= 24
+  message: has more than 24 levels in total; merge levels, or leave a variable out
+- rule: self.all(v, !('missing' in self[v]))
+  message: lists the level missing, which every variable has anyway; leave it out
+- rule: self.all(v, self[v].all(a, self[v].exists_one(b, a == b)))
+  message: lists a level twice; list it once
 
 spec.model.initial:
 - rule: self.from != 'Checkpoint' || has(self.uri)

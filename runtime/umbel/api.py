@@ -21,8 +21,10 @@ from umbel.manifest.built import Job
 from umbel.manifest.fields.app import App
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import comparison, notebook, records
+from umbel.report.by_silo import shown_records
 from umbel.report.compare_page import PAGE
 from umbel.report.gains import gains_in
+from umbel.report.validation.estimates import list_estimates
 from umbel.runner import datasets, final_rows, program_results, reporting, tables
 from umbel.runner.background import in_background
 from umbel.runner.directory import RunDirectory, fresh_path
@@ -78,6 +80,16 @@ class Run:
         # A job without rounds has that evaluation as its history.
         evaluations = records.read(run.initial_evaluation) or records.read(run.history)
         return next((dict(records.labelled(record)) for record in evaluations if record.round == 0), {})
+
+    @property
+    def estimates(self) -> list[dict[str, Any]]:
+        """The results of an evaluation job, or of a training's last model in its test silos, for `pandas.DataFrame`.
+
+        The rows are those of ``estimates.csv``: ``metric``, ``statistic``, ``subgroup``, ``examples``, ``value``, and
+        the 95 % interval from ``low`` to ``high``, which are None if there is none.
+        """
+        evaluations = shown_records(records.read(RunDirectory.open(self.path).history))
+        return [estimate._asdict() for record in evaluations[-1:] for estimate in list_estimates(record)]
 
     @property
     def gains(self) -> list[dict[str, Any]]:

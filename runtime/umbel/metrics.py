@@ -5,26 +5,28 @@ sends counts and sums, and the server computes the metric from their totals. In 
 value on that silo's data.
 
 Labels and predictions may be lists, arrays or tensors. Classes are the integers from 0 to 1023. Each function raises
-ValueError for input that it cannot measure.
+ValueError for input that it cannot measure. A metric of no examples is NaN, and the silo does not count toward it.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
 
-from umbel.sdk import metric_counts, pooled
+from umbel.sdk import metric_counts
 from umbel.sdk.concordance import count_pairs
 from umbel.sdk.metric_counts import CurveLabel, Label
-from umbel.sdk.pooled import Pooled
+from umbel.sdk.metric_kinds.registry import get_kind
+from umbel.sdk.pooled import BatchTotal, Pooled
+from umbel.sdk.subgroup_split import measure_subgroups
 
 __all__ = [
     "Totals",
     "auc",
     "average_precision",
+    "by_subgroup",
     "concordance",
     "dice",
     "dice_by_case",
@@ -36,6 +38,7 @@ __all__ = [
     "r2",
     "recall",
     "rmse",
+    "stratified_auc",
 ]
 
 
@@ -53,8 +56,7 @@ class Totals:
     """
 
     def __init__(self) -> None:
-        self._kinds: dict[str, str] = {}
-        self._sums: dict[str, Counter[int]] = {}
+        self._totals: dict[str, BatchTotal] = {}
 
     def add(self, metrics: Mapping[str, float]) -> None:
         """Adds the metrics of one batch.
@@ -67,28 +69,35 @@ class Totals:
             if not isinstance(value, Pooled):
                 remedy = "give the result of a function of umbel.metrics unchanged, such as mean(loss, counts=len(y))"
                 raise metric_counts.input_error("Totals.add", f"{name} is a plain {type(value).__name__}; {remedy}")
-            if value.kind == pooled.CONCORDANCE and name in self._kinds:
-                remedy = "collect the times, events and risks, and call concordance once"
-                raise metric_counts.input_error("Totals.add", f"{name} would lack the pairs across batches; {remedy}")
-            kind = self._kinds.get(name, value.kind)
-            if kind != value.kind:
-                raise metric_counts.input_error(
-                    "Totals.add", f"{name} was {kind} and is now {value.kind}; measure all batches alike"
-                )
+            if name in self._totals and (fault := _find_conflict(self._totals[name], value)):
+                raise metric_counts.input_error("Totals.add", f"{name} {fault}")
             checked[name] = value
         for name, value in checked.items():
-            self._kinds[name] = value.kind
-            self._sums.setdefault(name, Counter()).update(pooled.terms(value.kind, value.cells))
+            if name not in self._totals or not self._totals[name].sums:  # an empty batch may not know its classes
+                self._totals[name] = BatchTotal(value.kind)
+            self._totals[name].add(value)
 
     def result(self) -> dict[str, float]:
         """Returns the metrics of everything that was added, for `evaluate` to return."""
-        return {name: Pooled.of_sums(kind, self._sums[name]) for name, kind in self._kinds.items()}
+        return {name: total.result() for name, total in self._totals.items()}
+
+
+def _find_conflict(total: BatchTotal, batch: Pooled) -> str:
+    """Returns why a further batch cannot be added to a total, or an empty string."""
+    if not get_kind(batch.kind).is_additive:
+        return f"would lack the pairs across batches; collect all rows, and call {batch.kind.partition(':')[0]} once"
+    if total.sums and batch.cells and total.kind != batch.kind:
+        return f"was {total.kind} and is now {batch.kind}; measure all batches alike"
+    if total.subgroups.keys() != batch.subgroups.keys():
+        return "has other subgroup variables than before; give by_subgroup the same ones in every batch"
+    return ""
 
 
 def mean(values: Any, counts: Any = 1) -> float:
     """Returns the mean of all silos' values, such as a distance for each scan or a loss for each token.
 
-    A silo's weight is its number of values, whatever its number of examples.
+    A silo's weight is its number of values, whatever its number of examples. In an evaluation job, a mean of at most
+    one value for each example gets a t interval, so ``mean(a - b)`` is a paired comparison.
 
     Args:
         values: The values. NaNs are left out.
@@ -99,22 +108,10 @@ def mean(values: Any, counts: Any = 1) -> float:
         >>> umbel.metrics.mean([1.0, 5.0], counts=[3, 1])
         2.0
     """
-    numbers, sizes = (metric_counts.as_numbers("mean", given).astype(np.float64) for given in (values, counts))
-    if sizes.shape not in ((), numbers.shape) or not np.isfinite(sizes).all() or (sizes < 0).any() or (sizes % 1).any():
-        raise metric_counts.input_error(
-            "mean", "counts has to be an integer, 0 or more, or one such integer for each value"
-        )
-    sizes = np.broadcast_to(sizes, numbers.shape)
-    finite = np.isfinite(numbers)
-    with np.errstate(over="ignore", invalid="ignore"):
-        total = numbers[finite] @ sizes[finite]
-    if not np.isfinite(total):
-        raise metric_counts.input_error("mean", "the sum of the values is too large for a float; scale them down")
-    cells = (sizes[~np.isnan(numbers)].sum(), total, sizes[numbers == np.inf].sum(), sizes[numbers == -np.inf].sum())
-    return Pooled.of_sums(pooled.MEAN, dict(enumerate(cells)) if cells[0] else {})
+    return metric_counts.mean(values, counts)
 
 
-def precision(labels: Any, predictions: Any, label: Label = None) -> float:
+def precision(labels: Any, predictions: Any, label: Label = None, *, multilabel: bool = False) -> float:
     """Returns the precision: the share of a class's predictions that are right.
 
     Args:
@@ -122,15 +119,17 @@ def precision(labels: Any, predictions: Any, label: Label = None) -> float:
         predictions: The predicted class of each example.
         label: The class to measure, ``"macro"`` for the mean over all classes that occur, or ``"foreground"`` for that
             mean without class 0. By default it is class 1, and only the classes 0 and 1 may occur.
+        multilabel: Whether both arrays have a column for each label. The result is then the macro average over the
+            labels that have a positive example in any silo.
 
     Example:
         >>> umbel.metrics.precision([1, 1, 1, 0], [1, 1, 1, 1])
         0.75
     """
-    return metric_counts.by_class("precision", labels, predictions, label)
+    return metric_counts.by_class("precision", labels, predictions, label, multilabel=multilabel)
 
 
-def recall(labels: Any, predictions: Any, label: Label = None) -> float:
+def recall(labels: Any, predictions: Any, label: Label = None, *, multilabel: bool = False) -> float:
     """Returns the recall: the share of a class's examples that are found. With ``label=0`` it is the specificity.
 
     Args:
@@ -138,15 +137,17 @@ def recall(labels: Any, predictions: Any, label: Label = None) -> float:
         predictions: The predicted class of each example.
         label: The class to measure, ``"macro"`` for the mean over all classes that occur, or ``"foreground"`` for that
             mean without class 0. By default it is class 1, and only the classes 0 and 1 may occur.
+        multilabel: Whether both arrays have a column for each label. The result is then the macro average over the
+            labels that have a positive example in any silo.
 
     Example:
         >>> umbel.metrics.recall([1, 1, 0, 0], [1, 0, 0, 0])
         0.5
     """
-    return metric_counts.by_class("recall", labels, predictions, label)
+    return metric_counts.by_class("recall", labels, predictions, label, multilabel=multilabel)
 
 
-def f1(labels: Any, predictions: Any, label: Label = None) -> float:
+def f1(labels: Any, predictions: Any, label: Label = None, *, multilabel: bool = False) -> float:
     """Returns the F1 score: the harmonic mean of precision and recall.
 
     Args:
@@ -154,12 +155,14 @@ def f1(labels: Any, predictions: Any, label: Label = None) -> float:
         predictions: The predicted class of each example.
         label: The class to measure, ``"macro"`` for the mean over all classes that occur, or ``"foreground"`` for that
             mean without class 0. By default it is class 1, and only the classes 0 and 1 may occur.
+        multilabel: Whether both arrays have a column for each label. The result is then the macro average over the
+            labels that have a positive example in any silo.
 
     Example:
         >>> umbel.metrics.f1([1, 1, 1, 0], [1, 1, 0, 0])  # the precision is 1, and the recall 2/3
         0.8
     """
-    return metric_counts.by_class("f1", labels, predictions, label)
+    return metric_counts.by_class("f1", labels, predictions, label, multilabel=multilabel)
 
 
 def dice(labels: Any, predictions: Any, label: Label = None) -> float:
@@ -259,7 +262,7 @@ def iou_by_case(
     return mean(values)
 
 
-def auc(labels: Any, scores: Any, label: CurveLabel = None) -> float:
+def auc(labels: Any, scores: Any, label: CurveLabel = None, *, multilabel: bool = False) -> float:
     """Returns the area under the ROC curve.
 
     Args:
@@ -268,19 +271,35 @@ def auc(labels: Any, scores: Any, label: CurveLabel = None) -> float:
             up to 100 classes.
         label: The class to measure against all others, ``"macro"`` for the mean over the classes that occur, or
             ``"weighted"`` for that mean weighted by their sizes.
+        multilabel: Whether both arrays have a column for each label. The result is then the macro average over the
+            labels that have a positive example in any silo.
 
     Example:
         >>> umbel.metrics.auc([0, 1, 0, 1], [0.2, 0.3, 0.6, 0.9])  # 3 of the 4 pairs are in the right order
         0.75
     """
-    return (
-        metric_counts.curve("auc", labels, scores)
-        if label is None
-        else metric_counts.one_vs_rest("auc", labels, scores, label)
-    )
+    return metric_counts.area("auc", labels, scores, label, multilabel=multilabel)
 
 
-def average_precision(labels: Any, scores: Any, label: CurveLabel = None) -> float:
+def stratified_auc(labels: Any, scores: Any, minus: Any = None) -> float:
+    """Returns the center-adjusted AUC: the mean of the silos' own AUCs, weighted by their positive examples.
+
+    Unlike `auc`, it does not reward a model for telling hospitals apart. A silo needs two examples of each class to
+    count. Give all of its rows at once.
+
+    Args:
+        labels: The true class of each example, 0 or 1.
+        scores: The probability or logit of class 1.
+        minus: A second model's scores for the same examples. The result is then the paired difference of the AUCs.
+
+    Example:
+        >>> umbel.metrics.stratified_auc([0, 1, 0, 1], [0.2, 0.7, 0.6, 0.9], minus=[0.2, 0.3, 0.6, 0.9])
+        0.25
+    """
+    return metric_counts.stratified_auc(labels, scores, minus)
+
+
+def average_precision(labels: Any, scores: Any, label: CurveLabel = None, *, multilabel: bool = False) -> float:
     """Returns the area under the precision-recall curve, without interpolation.
 
     Args:
@@ -289,17 +308,14 @@ def average_precision(labels: Any, scores: Any, label: CurveLabel = None) -> flo
             up to 100 classes.
         label: The class to measure against all others, ``"macro"`` for the mean over the classes that occur, or
             ``"weighted"`` for that mean weighted by their sizes.
+        multilabel: Whether both arrays have a column for each label. The result is then the macro average over the
+            labels that have a positive example in any silo.
 
     Example:
         >>> umbel.metrics.average_precision([1, 0, 0, 1], [0.2, 0.3, 0.6, 0.9])  # the mean of 1/1 and 2/4
         0.75
     """
-    name = "average_precision"
-    return (
-        metric_counts.curve(name, labels, scores)
-        if label is None
-        else metric_counts.one_vs_rest(name, labels, scores, label)
-    )
+    return metric_counts.area("average_precision", labels, scores, label, multilabel=multilabel)
 
 
 def concordance(times: Any, events: Any, risks: Any) -> float:
@@ -317,7 +333,7 @@ def concordance(times: Any, events: Any, risks: Any) -> float:
         >>> umbel.metrics.concordance([2, 5, 7, 9], [1, 0, 1, 0], [0.9, 0.1, 0.3, 0.4])  # 3 of the 4 comparable pairs
         0.75
     """
-    name = pooled.CONCORDANCE
+    name = "concordance"
     metric_counts.require_one_column(name, times)
     _, events = metric_counts.flat_pair(name, times, events)
     times, risks = metric_counts.flat_pair(name, times, risks)
@@ -325,8 +341,8 @@ def concordance(times: Any, events: Any, risks: Any) -> float:
         raise metric_counts.input_error(name, "events have to be 0 or 1; the arguments are times, events and risks")
     concordant, comparable = count_pairs(times, events, risks, np.ones(len(times)))
     # A silo without a pair must not count toward minCohort, or the pooled value could be that of one other silo.
-    cells = (len(times), events.sum(), comparable, concordant) if comparable else ()
-    return Pooled.of_sums(name, dict(enumerate(cells)))
+    cells = (len(times), events.sum(), comparable, concordant)
+    return Pooled.of(name, dict(enumerate(map(float, cells)))) if comparable else Pooled.empty(name)
 
 
 def rmse(targets: Any, predictions: Any) -> float:
@@ -357,3 +373,23 @@ def r2(targets: Any, predictions: Any) -> float:
     """
     metric_counts.require_one_column("r2", targets)
     return metric_counts.squared_errors("r2", *metric_counts.flat_pair("r2", targets, predictions))
+
+
+def by_subgroup(metric: Callable[..., float], *arrays: Any, groups: Mapping[str, Any], **options: Any) -> float:
+    """Returns a metric together with its value in each subgroup, for an evaluation job with ``results.subgroups``.
+
+    As a number it is the overall value. The job merges levels that are too small to publish.
+
+    Args:
+        metric: A function of this module, other than `stratified_auc` and `concordance`.
+        arrays: Its arguments, with one entry for each example.
+        groups: Each example's level, by the variable's name. None, NaN and empty strings form the level ``missing``.
+            Integers and Booleans match levels such as ``"1"`` and ``"true"``.
+        options: The function's keyword arguments.
+
+    Example:
+        >>> sex = ["female", "male", "female", None]
+        >>> umbel.metrics.by_subgroup(umbel.metrics.recall, [1, 1, 1, 1], [1, 0, 1, 1], groups={"sex": sex})
+        0.75
+    """
+    return measure_subgroups(metric, arrays, groups, options)

@@ -174,6 +174,15 @@ AT_APPLY: list[dict[str, Any]] = [
     {**COMPARED, "evaluation__everyRounds": 0},
     {**COMPARED, "silos": [*silo_entries("abcd", "d"), *TEST_SILOS]},
     {"results__compareWith": ["Initial"]},
+    {"results__subgroups": {"sex": ["female", "male"]}},
+    *(
+        {"silos": TEST_SILOS, "rounds__total": 0, "results__subgroups": subgroups}
+        for subgroups in (
+            {"sex": ["male", "missing"]},
+            {"sex": ["male", "male"]},
+            {name: [*"123456789"] for name in "abc"},
+        )
+    ),
     {"evaluation__initial": True, "privacy__differentialPrivacy": NOISE},
     {**TESTED, "model__localParameters": ["head.*"]},
     {"silos": [*silo_entries("abc", "d"), *TEST_SILOS], "privacy__secureAggregation": "Quorum"},

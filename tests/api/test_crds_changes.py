@@ -152,7 +152,7 @@ class TestWhatMayChange:
     def test_every_field_is_covered(self) -> None:
         fields = {".".join(path) for path, node in FIELDS.items() if "properties" not in node}
         whole = (*APART, "server.expose.gatewayRef", "model.keep", "analysis", "app.program")  # test_crds_programs
-        whole += tuple(f"app.{name}" for name in SCRIPT)
+        whole += ("results.subgroups", *(f"app.{name}" for name in SCRIPT))
         assert {path for path in fields - CHANGES.keys() if not path.startswith(whole)} == NOT_SEEN
 
     @pytest.mark.parametrize("field", SCRIPT)
@@ -163,6 +163,15 @@ class TestWhatMayChange:
         new = copy.deepcopy(old := dict(answer.body))
         new["spec"]["app"][field] = SCRIPT[field][1]
         assert after(jobs, old, new) == [f"spec.app.{field}: {CANNOT_CHANGE}"]
+
+    def test_the_order_of_a_subgroups_levels_is_fixed(self, jobs: ResourceWriter) -> None:
+        silos = [{"name": name, "dataset": "d", "role": "Evaluate"} for name in "abc"]
+        fields = {"privacy__secureAggregation": "Everyone", "results__subgroups": {"sex": ["f", "m"]}}
+        answer = jobs.create(job("subgroups", silos=silos, rounds__total=0, **fields), dry_run=False)
+        assert answer.accepted, answer.causes
+        new = copy.deepcopy(old := dict(answer.body))
+        new["spec"]["results"]["subgroups"]["sex"].reverse()
+        assert after(jobs, old, new) == [f"spec.results.subgroups: {CANNOT_CHANGE}"]
 
     @pytest.mark.parametrize("baseline", ["Alone", "BestAlone"])
     def test_the_rounds_of_a_job_with_trials_are_fixed(self, jobs: ResourceWriter, baseline: str) -> None:

@@ -19,7 +19,6 @@ from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.sdk import pooled
 from umbel.secure_aggregation import census
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.server.released_rounds import ReleasedRounds
@@ -31,6 +30,7 @@ from umbel.wire.evaluations import metrics_of
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 SILOS = ("s0", "s1", "s2")
+FOUR_NUMBERS = ("rmse", "r2", "mean", "concordance", "stratified_auc")
 NAMES = ["loss", "auc", "accuracy"]
 BOUNDED = [{"name": name, "min": 0, "max": 1} for name in NAMES]
 BUDGET = {"epsilon": 9, "delta": 1e-6, "clip": 1}
@@ -46,11 +46,27 @@ NUMBERS = st.sampled_from(EXTREMES) | st.floats()
 COUNTS = st.sampled_from([1, 2, 20, 500, 2**53 - 1])
 KEYS = st.integers(-4, 8) | st.sampled_from([1024, 1025, 2**20 - 1, -(2**20), 2**31 - 1])
 CELLS = {
-    **dict.fromkeys(pooled.ERRORS, st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: NUMBERS, 3: NUMBERS})),
+    **dict.fromkeys(("rmse", "r2"), st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: NUMBERS, 3: NUMBERS})),
     "concordance": st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: COUNTS, 3: COUNTS | NUMBERS}),
+    **dict.fromkeys(
+        ("stratified_auc", "stratified_auc:difference"),
+        st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: NUMBERS, 3: NUMBERS}),
+    ),
     "mean": st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: st.integers(0, 1), 3: st.integers(0, 1)}),
     **dict.fromkeys(
-        [*pooled.CURVES, "auc:macro:2", "average_precision:weighted:2", "recall:1", "f1:macro", "iou:foreground", "x"],
+        [
+            "auc",
+            "average_precision",
+            "auc:labels:2",
+            "f1:labels:2",
+            "too_large",
+            "auc:macro:2",
+            "average_precision:weighted:2",
+            "recall:1",
+            "f1:macro",
+            "iou:foreground",
+            "x",
+        ],
         st.dictionaries(KEYS, COUNTS, max_size=4) | st.dictionaries(KEYS, NUMBERS, max_size=2),
     ),
 }
@@ -107,14 +123,14 @@ def test_plain_values_and_noisy_counts(job_name, numbers) -> None:
 
 
 @harness
-@given(st.sampled_from(["", *pooled.FOUR_NUMBERS, "recall:1", "auc"]), EDITS)
+@given(st.sampled_from(["", *FOUR_NUMBERS, "recall:1", "auc"]), EDITS)
 @example("", [(488, None, b"[" * 2000)])  # a mean beyond every float
 @example("", [(64, None, b"\xff" * 8)])  # a negative count of clipped values
 def test_unmasked_sums(kind, edits) -> None:
     """Under masks the server cannot check a silo's cells, and one silo can make the sum anything."""
     recorder = Recorder(JOBS["plain"], frozenset(), {}, 0.0)
     one_silo, unmasked = recorder.new_reducer(), recorder.new_reducer()
-    cells = {0: 40, 1: 20, 2: int(kind == pooled.CONCORDANCE), 3: 0} if kind in pooled.FOUR_NUMBERS else {0: 20, 1: 20}
+    cells = {0: 40, 1: 20, 2: int(kind == "concordance"), 3: 0} if kind in FOUR_NUMBERS else {0: 20, 1: 20}
     one_silo.add(40, read_cells(kind, cells) if kind else {"loss": 0.5})
     entry = census.encode_entry(census.describe_metrics(one_silo), NAMES).tobytes()
     layout = MetricWords(dict.fromkeys(SILOS, pb.SiloKeys()), NAMES, 3, 3, [entry] * 3)

@@ -19,6 +19,7 @@ CONFIGS = ["spec.app.config.*", "spec.silos[].config.*"]
 # These have no default, because a silo with Umbel 0.2 would refuse it as an unknown field.
 ABSENT_LISTS = [
     "spec.results.compareWith",
+    "spec.results.subgroups.*",
     "spec.app.args",
     "spec.analysis.columns.*.cuts",
     "spec.analysis.columns.*.labels",
@@ -100,7 +101,7 @@ def test_absent_mappings_get_the_defaults_of_their_fields() -> None:
     optional.remove("spec.siloSelector.matchLabels")
     optional.discard("spec.siloSelector.resources")  # a default would be an unknown field to an earlier operator
     optional.remove("spec.tracking")  # stays absent, since the server in an older image does not know it
-    optional -= {"spec.strategy.weights", "spec.data", "spec.prepare"}  # likewise
+    optional -= {"spec.strategy.weights", "spec.results.subgroups", "spec.data", "spec.prepare"}  # likewise
     optional = {path for path in optional if not path.startswith("spec.analysis")} | {"spec.app"}
     there = {
         path: SPEC[path]["default"] for path in SPEC if SPEC[path].get("type") == "object" and "default" in SPEC[path]

@@ -6,7 +6,6 @@ needs only the sums of the differences and of their squares, so it works under m
 
 from __future__ import annotations
 
-import functools
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -14,8 +13,8 @@ from fractions import Fraction
 from typing import Any
 
 from umbel.common.baselines import BASELINES, name_gain
+from umbel.sdk.metric_kinds.intervals import compute_t_quantile
 
-CONFIDENCE = 0.95
 MAX_DIFFERENCE = 1e150  # its square is still a float
 
 Gain = dict[str, Any]  # as it is published; see `umbel.Run.gains`
@@ -77,26 +76,3 @@ def compute_gains(
 def add_gains(totals: dict[str, GainTotal], gains: Mapping[str, GainTotal]) -> None:
     for name, gain in gains.items():
         totals[name] = totals.get(name, GainTotal()) + gain
-
-
-@functools.cache
-def compute_t_quantile(degrees: int) -> float:
-    """Returns the t for which Student's distribution has `CONFIDENCE` between -t and t. A server has no SciPy."""
-    low, high = 0.0, math.pi / 2
-    while low < (angle := (low + high) / 2) < high:
-        if _compute_t_coverage(angle, degrees) < CONFIDENCE:
-            low = angle
-        else:
-            high = angle
-    return math.sqrt(degrees) * math.tan(angle)
-
-
-def _compute_t_coverage(angle: float, degrees: int) -> float:
-    """Returns the probability of |t| < sqrt(degrees) × tan(angle), which is a finite series in the angle's cosine."""
-    is_odd = degrees % 2
-    term = math.cos(angle) if is_odd else 1.0
-    series = 0.0
-    for power in range(is_odd, degrees - 1, 2):
-        series += term
-        term *= math.cos(angle) ** 2 * (power + 1) / (power + 2)
-    return (angle + math.sin(angle) * series) * 2 / math.pi if is_odd else math.sin(angle) * series

@@ -17,12 +17,12 @@ import numpy as np
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.checks import ROUNDING_MARGIN
+from umbel.aggregation.metric_total import MetricTotal
 from umbel.aggregation.release import (
     BELOW_MIN_COHORT,
     NOT_FINITE,
     UNDECLARED,
     Floors,
-    MetricTotal,
     Reducer,
     ReleasedMetrics,
     Releaser,
@@ -31,7 +31,7 @@ from umbel.aggregation.strategy import Floats, RoundStart
 from umbel.job import FederatedJob
 from umbel.privacy import counts
 from umbel.privacy.noise import NOISE, Noise, Range
-from umbel.sdk.pooled import to_float
+from umbel.sdk.metric_kinds.base import to_float
 from umbel.tensors.layout import Layout
 
 COUNT_WEIGHT = math.sqrt(3) / 2  # see `NoisedReleaser._estimate_reporters`

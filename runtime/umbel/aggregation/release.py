@@ -18,9 +18,12 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
-from umbel.aggregation.details import compute_details
 from umbel.aggregation.gains import GainTotal
-from umbel.sdk import pooled
+from umbel.aggregation.metric_total import MetricTotal
+from umbel.aggregation.subgroup_rows import RowPlan
+from umbel.common.subgroups import Subgroups
+from umbel.sdk.metric_kinds.registry import PLAIN
+from umbel.sdk.pooled import TOO_LARGE, Pooled
 
 NOT_FINITE = "not_finite"
 UNDECLARED = "undeclared"
@@ -48,8 +51,12 @@ class Floors:
 
 @dataclass
 class Rounding:
-    """The quantization error of a round's compressed updates. ``squares``, ``errors``: the sums of the squares of
-    their values, and of the errors."""
+    """The quantization error of a round's compressed updates.
+
+    Attributes:
+        squares: The sum of the squares of the updates' values.
+        errors: The sum of the squares of their errors.
+    """
 
     members: int = 0
     examples: int = 0
@@ -57,7 +64,7 @@ class Rounding:
     errors: float = 0.0
 
     def add(self, examples: int, norm: float, errors: float) -> None:
-        """``errors``: 0 if nothing was rounded."""
+        """Counts one update, unless the sum of its squared ``errors`` is 0 because it was not compressed."""
         if errors:
             self.members += 1
             self.examples += examples
@@ -76,10 +83,14 @@ class Rounding:
 class ReleasedMetrics:
     """The released metrics of one phase.
 
-    ``examples``: the number of examples behind them; None if it is withheld. ``withheld``: how many values were
-    withheld, by one of `REASONS`. ``clipped``: how many silos' values were clipped, by the metric's name. ``infinite``:
-    metrics that were infinite in at least ``minCohort`` silos and finite in none. ``pooled``: the details of each
-    released metric of the pooled data. ``noise``: under differential privacy, the standard deviation of each value.
+    Attributes:
+        examples: The number of examples behind them, or None if it is withheld.
+        withheld: How many values were withheld, by one of `REASONS`.
+        clipped: How many silos' values were clipped, by metric.
+        infinite: The metrics that were infinite in at least ``minCohort`` silos and finite in none.
+        pooled: The details of each released metric of the pooled data.
+        noise: Under differential privacy, the standard deviation of each value.
+        reasons: Why each metric that some silo has is withheld: one of `REASONS`, or `TOO_LARGE`.
     """
 
     values: dict[str, float]
@@ -89,49 +100,19 @@ class ReleasedMetrics:
     infinite: frozenset[str] = frozenset()
     pooled: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     noise: Mapping[str, float] = field(default_factory=dict)
-
-
-@dataclass
-class MetricTotal:
-    """The sum for one metric. ``total``: the sum of examples × value, without rounding, so that it is the same in any
-    order."""
-
-    members: int = 0
-    examples: int = 0
-    total: Fraction = Fraction()
-    clipped: int = 0
-    infinite: int = 0  # silos whose value was too large for a float, which differs from NaN
-    kinds: set[str] = field(default_factory=set)  # of pooled metrics; empty text for a mean
-    cells: Counter[int] = field(default_factory=Counter)  # of a pooled metric; see `umbel.sdk.pooled`
-
-    def add_pooled(self, examples: int, value: pooled.Pooled) -> None:
-        terms = pooled.terms(value.kind, value.cells)
-        self.members += 1
-        # The metric may cover only some examples, or many pixels of each. The thresholds get the smaller number.
-        self.examples += min(examples, pooled.size_of(value.kind, terms))
-        self.kinds.add(value.kind)
-        self.cells.update(terms)
-
-    def value(self, low: float, high: float) -> float:
-        (kind,) = self.kinds
-        if kind:
-            return min(max(pooled.value_of(kind, self.cells), low), high)
-        return pooled.to_float(self.total / self.examples)  # each silo's value was clipped already
-
-    def details(self, min_count: int) -> dict[str, Any]:
-        """Returns a pooled metric's interval and counts, if it has one label for each example."""
-        (kind,) = self.kinds
-        # Several labels for one example, such as pixels, are not independent, and one example could fill a cell.
-        has_one_label_each = pooled.size_of(kind, self.cells) == self.examples
-        shown = compute_details(kind, self.cells, min_count) if has_one_label_each else {}
-        return shown | {"coarse": True} if pooled.has_coarse_bins(kind, self.cells) else shown
+    reasons: Mapping[str, str] = field(default_factory=dict, compare=False)
 
 
 @dataclass
 class Reducer:
     """The sums of the metrics of one phase of one round. It keeps no silo's values.
 
-    ``ranges``: the (min, max) of each metric that may be released; infinite if the job declares none.
+    Attributes:
+        ranges: The (min, max) of each metric that may be released. It is infinite if the job declares none.
+        subgroups: The levels of each variable, including ``missing``.
+        unusable: The metrics that cannot be summed, each with `INCONSISTENT` or `TOO_LARGE`.
+        row_plans: Under secure aggregation, the rows into which the silos have merged each variable's levels. A row's
+            sum is stored under its first level.
     """
 
     ranges: Mapping[str, tuple[float, float]]
@@ -140,6 +121,9 @@ class Reducer:
     dropped: Counter[str] = field(default_factory=Counter)
     sums: dict[str, MetricTotal] = field(default_factory=lambda: defaultdict(MetricTotal))
     gains: dict[str, GainTotal] = field(default_factory=dict)  # see `umbel.core.gain_keeper`
+    subgroups: Subgroups = field(default_factory=dict)
+    unusable: dict[str, str] = field(default_factory=dict)
+    row_plans: Mapping[str, RowPlan] | None = None
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
         """Add the metrics of one silo. Without examples they are ignored."""
@@ -151,9 +135,13 @@ class Reducer:
             if name not in self.ranges:
                 self.dropped[UNDECLARED] += 1
                 continue
-            if isinstance(value, pooled.Pooled) and value.cells:  # a mean without values is NaN, and no member
-                self.sums[name].add_pooled(examples, value)
-                continue
+            if isinstance(value, Pooled):
+                if value.kind == TOO_LARGE:
+                    self.unusable[name] = TOO_LARGE
+                    continue
+                if value.cells:  # a metric without values is NaN, and its silo is no member
+                    self.sums[name].add_pooled(examples, value, self.subgroups)
+                    continue
             low, high = self.ranges[name]
             clipped = min(max(value, low), high)  # NaN stays NaN
             metric = self.sums[name]
@@ -161,7 +149,7 @@ class Reducer:
                 self.dropped[NOT_FINITE] += 1
                 metric.infinite += value == math.inf
                 continue
-            metric.kinds.add("")
+            metric.kinds.add(PLAIN)
             metric.members += 1
             metric.examples += examples
             metric.total += examples * Fraction(clipped)
@@ -171,7 +159,10 @@ class Reducer:
 class Releaser:
     """The gate through which a job's metrics are published. It remembers what it has released."""
 
-    def __init__(self, ranges: Mapping[str, tuple[float, float]], floors: Floors) -> None:
+    def __init__(
+        self, ranges: Mapping[str, tuple[float, float]], floors: Floors, *, at_test_silos: bool = False
+    ) -> None:
+        self._at_test_silos = at_test_silos
         self._ranges = ranges
         self._floors = floors
         self._released: dict[tuple[str, str], int] = {}  # (phase, name) -> newest model version
@@ -195,27 +186,39 @@ class Releaser:
         values: dict[str, float] = {}
         clipped: dict[str, int] = {}
         infinite = set()
+        reasons = dict(reducer.unusable)
         for name, metric in sorted(reducer.sums.items()):
+            if name in reasons:
+                continue
             if not metric.members:
                 if metric.infinite >= self._floors.min_cohort:
                     infinite.add(name)
             elif reason := self._find_reason_to_withhold(phase, version, name, metric):
-                withheld[reason] += 1
+                reasons[name] = reason
             elif not math.isfinite(value := metric.value(*self._ranges[name])):
-                withheld[NOT_FINITE] += 1
+                reasons[name] = NOT_FINITE
             else:
                 values[name] = value
                 if metric.clipped:
                     clipped[name] = metric.clipped
+        withheld.update(INCONSISTENT if reason == TOO_LARGE else reason for reason in reasons.values())
         self.remember(phase, version, values)
         examples = None if self._floors.fault(reducer.members, reducer.examples) else reducer.examples
         min_count = self._floors.min_examples
-        details = {name: reducer.sums[name].details(min_count) for name in values if reducer.sums[name].cells}
-        return ReleasedMetrics(values, examples, withheld, clipped, frozenset(infinite), details)
+        details = {
+            name: reducer.sums[name].details(min_count, at_test_silos=self._at_test_silos)
+            for name in values
+            if reducer.sums[name].cells
+        }
+        return ReleasedMetrics(
+            values, examples, withheld, clipped=clipped, infinite=frozenset(infinite), pooled=details, reasons=reasons
+        )
 
     def _find_reason_to_withhold(self, phase: str, version: int, name: str, metric: MetricTotal) -> str | None:
         if reason := self._floors.fault(metric.members, metric.examples):
             return reason
         if self._released.get((phase, name), -1) >= version:
             return REPEATED
+        if metric.kind and not metric.kind.is_publishable(metric.cells, self._floors.min_examples):
+            return BELOW_MIN_EXAMPLES
         return INCONSISTENT if len(metric.kinds) > 1 else None

@@ -23,6 +23,7 @@ from umbel.analytics.rows import Floats, analysis_of, step_of
 from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.manifest.thresholds import silo_minimum
+from umbel.report.heterogeneity import measure_heterogeneity
 from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Refusal, Silos, SilosRefused, question
 from umbel.tables.table import Table, table_of
 
@@ -152,27 +153,19 @@ def heterogeneity(names: Sequence[str], estimates: Floats, errors: Floats, steps
     values = estimates[used]
     errors = errors[used]
     steps = steps[used]
-    weights = 1 / (errors**2 + rounding_variance(steps))
+    variances = errors**2 + rounding_variance(steps)
     freedom = len(used) - 1
     # The exact Q is at most that of estimates as far from the mean, and errors as small, as the rounding allows.
-    farthest = abs(values - np.average(values, weights=weights)) + steps / 2
+    farthest = abs(values - np.average(values, weights=1 / variances)) + steps / 2
     smallest_errors = errors - np.vectorize(error_slack)(errors, steps)
-
-    def cochran_q(weights: Floats) -> float:
-        return float(weights @ (values - np.average(values, weights=weights)) ** 2) if np.ptp(values) else 0.0
-
-    statistic = cochran_q(weights)
-    leave_one_out = weights * (1 - np.eye(len(used)))  # line i has the weights without silo i
-    excess = max(0.0, statistic - freedom)
-    p = chdtrc(freedom, statistic)
-    most_different = names[used[np.argmin([cochran_q(line) for line in leave_one_out])]]
+    found = measure_heterogeneity(values, variances)
+    p = chdtrc(freedom, found.q)
     return {
-        "q": statistic,
+        "q": found.q,
         "degreesOfFreedom": freedom,
         "p": p,
         "pAtLeast": chdtrc(freedom, np.square(farthest / smallest_errors).sum()),
-        "iSquared": excess / statistic if excess else 0.0,
-        # (Q - df) / (Σw - Σw² / Σw), in a form that subtracts nothing in the denominator.
-        "tauSquared": excess * weights.sum() / (weights @ leave_one_out.sum(axis=1)),
-        "mostDifferent": most_different if p < SIGNIFICANT and freedom > 1 else None,
+        "iSquared": found.i_squared,
+        "tauSquared": found.tau_squared,
+        "mostDifferent": names[used[found.most_different]] if p < SIGNIFICANT and freedom > 1 else None,
     }

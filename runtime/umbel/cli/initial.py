@@ -17,6 +17,7 @@ from umbel.job import load, resolve
 from umbel.sdk.data_names import file_metadata
 from umbel.server.initial_model import OF_SCRIPT, InitialModelError, from_app, made_with, read_safetensors
 from umbel.tensors.layout import FILE_METADATA, SETTINGS
+from umbel.tensors.placeholder import is_placeholder
 
 FILE = "initial.safetensors"
 PREPARED = (
@@ -49,6 +50,8 @@ def initial_command(path: Path, out: Path | None) -> int:
     except InitialModelError as error:
         raise CliError(str(error)) from None
     assert model is not None, "a script always makes one"
+    if is_placeholder(model.arrays):
+        raise CliError(f"{manifest}: its script calls only `report`, so the job has no initial model and needs none")
     described = {"buffers": json.dumps(model.buffers), "frozen": json.dumps(model.frozen), OF_SCRIPT: made_with(job)}
     described |= {SETTINGS: model.settings, "umbel.modules": json.dumps(model.modules)}
     try:

@@ -20,6 +20,7 @@ from umbel.runner.planning.option_checks import check_readable
 from umbel.runner.remote.bundle import RunBundle, SiloTerms
 from umbel.runner.remote.hosting import host_and_port
 from umbel.runner.remote.silo import RemoteSilo, check_code
+from umbel.tensors.placeholder import is_placeholder_file
 from umbel.wire import address
 
 
@@ -88,7 +89,7 @@ def _dataset_path(terms: SiloTerms, data: tuple[str, ...]) -> Path | None:
 def _finish(silo: RemoteSilo, code: int) -> int:
     if silo.outcome == "Complete":
         click.echo("Complete. The report is on the run's machine.")
-        if silo.model.exists():
+        if silo.model.exists() and not is_placeholder_file(silo.model):
             click.echo(f"model   {short(silo.model)}")
         if silo.saved_files.exists():
             click.echo(f"files   {short(silo.saved_files)}")

@@ -24,6 +24,16 @@ def write_table(path: Path, silo: int) -> None:
     path.write_text("\n".join(["age,pressure,weight,pulse,label", *lines, ""]), "utf-8")
 
 
+def write_patients(path: Path, silo: int) -> None:
+    """Writes patients whose risk grows with age and blood pressure. Each silo has another mean age."""
+    random = np.random.default_rng(silo)
+    lines = ["age,pressure,sex,label"]
+    for age, pressure in random.normal((50 + 4 * silo, 130), (11, 18), (400 if silo else 8, 2)).round():
+        is_ill = random.logistic() < 0.06 * age + 0.05 * pressure - 10.5
+        lines.append(f"{age:.0f},{pressure:.0f},{random.choice(['female', 'male'])},{CLASSES[int(is_ill)]}")
+    path.write_text("\n".join([*lines, ""]), "utf-8")
+
+
 def write_texts(path: Path, silo: int) -> None:
     """The two classes share a few words."""
     random = np.random.default_rng(silo)

@@ -21,7 +21,7 @@ from umbel.manifest.fields.scalars import LABEL
 from umbel.report.units import quoted
 
 INITIAL_EVALUATION = "  evaluation: {initial: true}    # the model before round 1 is the baseline\n"
-TEMPLATES = ("script", "torch", "transformers", "lightning", "monai", "numpy", "sklearn")
+TEMPLATES = ("script", "torch", "transformers", "lightning", "monai", "numpy", "sklearn", "evaluation")
 CLIENTS = ("numpy", "sklearn")
 SOURCES = resources.files("umbel.cli") / "templates"
 
@@ -37,7 +37,8 @@ def new_command(directory: Path | None, template: str | None, script: Path | Non
     """Write a job, its code and made-up data into DIRECTORY. No file is overwritten.
 
     The last part of DIRECTORY is the job's name. You can run the job at once: `umbel run DIRECTORY`. The code is a
-    script, train.py, which also trains alone. For the templates numpy and sklearn it is a client, client.py.
+    script, train.py, which also trains alone. For the templates numpy and sklearn it is a client, client.py. The
+    template evaluation validates finished models, with validate.py.
 
     If you have a training script already, use `umbel new --script train.py`.
     """
@@ -109,7 +110,7 @@ def _write_job(directory: Path, template: str) -> None:
     except OSError as error:
         raise CliError(f"{directory}: cannot be written: {error.strerror}; choose another place") from error
     install = f"pip install -r {quoted(directory / 'requirements.txt')} && " if "requirements.txt" in files else ""
-    code = "client.py" if template in CLIENTS else "train.py"
+    code = "client.py" if template in CLIENTS else "validate.py" if template == "evaluation" else "train.py"
     command = f"{install}umbel run {quoted(directory / 'job.yaml')}"
     click.echo(f"{directory} contains job.yaml, {code} and made-up data. Next: {command}")
 
@@ -141,9 +142,9 @@ def _suffix(template: str) -> str:
 
 
 def _write_data(directory: Path, template: str) -> None:
-    from umbel.cli.made_up_data import write_scans, write_table, write_texts  # imports NumPy
+    from umbel.cli.made_up_data import write_patients, write_scans, write_table, write_texts  # imports NumPy
 
-    write = {"monai": write_scans, "transformers": write_texts}.get(template, write_table)
+    write = {"monai": write_scans, "transformers": write_texts, "evaluation": write_patients}.get(template, write_table)
     if template not in CLIENTS:
         write(directory / f"sample{_suffix(template)}", 0)
     (directory / "data").mkdir()

@@ -165,6 +165,8 @@ def _resume(
         app = load(run.job).spec.app
         if app.program:
             _check_program(run, path, rounds)
+        if run.facts.outcome == "Complete" and load(run.job).spec.only_evaluates:
+            raise CliError(f"{path} is a Complete evaluation; its results are in {run.report}")
         if run.facts.outcome == "Complete" and rounds is None:
             ended = run.facts.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)
             advice = "" if ended else " (to train on, add --rounds N)"

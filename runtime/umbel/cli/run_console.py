@@ -38,6 +38,10 @@ def describe_run(run: RunDirectory, job: FederatedJob) -> str:
     """Returns a line like ``digits: 10 silos, 20 rounds, in runs/digits-…``."""
     spec = job.spec
     members = f"pool {spec.pool.name}" if spec.pool else f"{len(spec.silos) or 'selected'} silos"
+    if len(spec.silos) == 1:
+        members = "1 silo"
+    if spec.only_evaluates:
+        return f"{job.metadata.name}: an evaluation in {members}, in {short(run.path)}"
     rounds = ("at most " if spec.app.script else "") + in_rounds(spec.rounds.total)
     return f"{job.metadata.name}: {members}{'' if spec.app.program else f', {rounds}'}, in {short(run.path)}"
 

@@ -151,6 +151,8 @@ def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
 
 def _extent(plan: SimulationPlan) -> str:
     rounds = plan.job.spec.rounds
+    if plan.job.spec.only_evaluates:
+        return f"an evaluation in {plan.population:,} virtual client{'s' * (plan.population > 1)}"
     total = ("at most " if plan.job.spec.app.script else "") + in_rounds(rounds.total)
     if plan.baseline:
         how = "all data in one place" if plan.baseline == "central" else f"{plan.evaluators:,} clients, each alone"
@@ -179,7 +181,8 @@ def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResu
         click.echo(line)
     rounds = ended.rounds - ended.resumed
     speed = f"{rounds / ended.seconds:.3g} rounds a second" if rounds else "no round"
-    click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")
+    if not plan.job.spec.only_evaluates:
+        click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")
     if run.model.exists():
         click.echo(f"model   {short(run.model)}")
     if ended.best and run.best.exists():

@@ -10,6 +10,7 @@ from umbel.common import exit_codes
 from umbel.common.failure import bounded
 from umbel.errors import CliError
 from umbel.provenance.record_file import NO_RECORD, check_model, locate_record, read_record
+from umbel.tensors.placeholder import NO_MODEL, is_placeholder_file
 
 MAX_CHARACTERS = 1000
 
@@ -28,6 +29,8 @@ def verify_command(model: Path, record_file: Path | None) -> int:
     Their digest is the same at the hub and in every silo, so a silo can check its own copy against the hub's record.
     The exit code is 0 if they match, 1 if they differ, and 2 if there is nothing to check.
     """
+    if is_placeholder_file(model):
+        raise CliError(f"{model}: its job {NO_MODEL}")
     if record_file is None:
         record_file = locate_record(model)
         if not record_file.exists():

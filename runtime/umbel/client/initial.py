@@ -24,6 +24,7 @@ import numpy as np
 
 from umbel.client.environment import shared_imports, workdir
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
+from umbel.client.evaluation_checks import check_evaluation_code
 from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.storage.tensor_files import write_tensors
@@ -43,6 +44,7 @@ from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, SETTINGS, Array, is_float, matches
+from umbel.tensors.placeholder import is_placeholder
 
 
 class InitialError(UmbelError):
@@ -152,9 +154,13 @@ def check_job(
     ``training`` has fields of a round's context, ``zeros`` for `Adapter.check_model`, and ``evaluates_initial``.
     ``made``: this call follows `make`, so the model is checked too.
     """
+    fields = dict(training)
+    try:
+        check_evaluation_code(app, fields.pop("evaluation_job", None))
+    except Unsuitable as error:
+        raise JobRefused(str(error)) from None
     if not isinstance(app, Adapter | ScriptClient) or not training["rounds"]:
         return
-    fields = dict(training)
     name = fields["strategy"]
     zeros = fields.pop("zeros", None)
     evaluates_initial = fields.pop("evaluates_initial", False)
@@ -278,6 +284,8 @@ def main(arguments: list[str] | None = None) -> int:
         made = make(app, given.seed, given.config, given.local_parameters, views=views, values=values)
         if given.training:
             check(made=True)
+        if given.optional and is_placeholder(made.arrays):  # the job's model is the file's
+            return 0
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
         private = sum(array.nbytes for name, array in made.arrays.items() if name not in arrays)
         said = {

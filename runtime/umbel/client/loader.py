@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 
+from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
 from umbel.sdk import seeding
@@ -44,6 +45,11 @@ def load(reference: str, paths: Iterable[str] = ()) -> Client:
             raise LoadError(f"spec.app.script: {error}") from None
     found = load_object(reference, paths)
     if isinstance(found, Client):
+        if not defines(found, "fit") and defines(found, "evaluate"):
+            return EvaluationClient(found)
+        if missing := [f"`{method}`" for method in ("num_examples", "fit") if not defines(found, method)]:
+            remedy = "a client needs `num_examples` and `fit`, or for an evaluation job only `evaluate`"
+            raise LoadError(f"spec.app.client: {reference} lacks {' and '.join(missing)}; {remedy}")
         return found
     if isinstance(found, type) and issubclass(found, Client):
         name = reference.partition(":")[2]

@@ -69,3 +69,6 @@ CARRIES: Final = "masks-with-carries"
 SCALING_PREFIX: Final = "scaling:"
 # Since 0.5.0. The rule of a client that only asks which job this is.
 NO_SCALING: Final = "scaling:none"
+# Since 0.9.0. In Hello, the client supports subgroups and masks in an evaluation job. In Welcome, this is an evaluation
+# job, whose server takes the squares of a mean's values.
+EVALUATION_JOB: Final = "evaluation-job"

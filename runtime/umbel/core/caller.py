@@ -269,7 +269,7 @@ class Caller(ABC):
         if examples < 1:
             source = reported_metrics.name_source("evaluate", evaluation.metrics)
             raise ReturnError(f"{source} counted {evaluation.num_examples!r} examples; 1 or more make an evaluation")
-        metrics = self.check_metrics(silo, "evaluate", evaluation.metrics)
+        metrics = self.job.metric_rules.apply(examples, self.check_metrics(silo, "evaluate", evaluation.metrics))
         if self.job.noise is not None and not batch.central:
             exact_metrics = metrics
             metrics = example_dp.noised(self.job.noise, self.job.ranges, examples, exact_metrics, batch.round, silo)

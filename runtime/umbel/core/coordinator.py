@@ -351,7 +351,8 @@ class Coordinator:
         if new_best and not action.is_initial:
             await self._storage.keep_best(record, new_best)
         record.lap("evaluate", host.clock())
-        self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise))
+        withheld = recorder.explain_withheld(record, released)
+        self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise, withheld=withheld))
 
     async def _release(self, action: do.Release, engine: Snapshot) -> None:
         record = self.recorder.record_of(action.round, self._host.clock(), self._host.date())

@@ -15,15 +15,20 @@ them. So the smaller one of B and C withholds its count too.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
+from dataclasses import replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from umbel.aggregation.details import has_rare_class, wilson
-from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, Releaser
+from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, ReleasedMetrics, Releaser
+from umbel.aggregation.subgroup_rows import LevelCensus, plan_rows, publish_rows
 from umbel.common.baselines import BaselineMetrics
+from umbel.common.subgroups import with_missing
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk.pooled import BY_CLASS, CONCORDANCE, CURVES
+from umbel.sdk.metric_kinds.intervals import wilson
+from umbel.sdk.metric_kinds.registry import get_kind
+from umbel.sdk.pooled import MEAN
 
 if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
     from umbel.job import FederatedJob
@@ -38,6 +43,7 @@ class EvaluationSums:
         self._test_silos = job.spec.test_silos
         self._new_reducer = new_reducer
         self._external = new_reducer()
+        self._external.subgroups = with_missing(job.spec.results.subgroups)
         self._by_silo: dict[str, dict[str, Any]] = {}
         self._class_metrics: set[str] = set()  # the metrics that tell how many examples a class has
         self._withheld: set[tuple[str, str]] = set()  # (role, metric) if a silo has it withheld for a rare class
@@ -54,10 +60,17 @@ class EvaluationSums:
             pooled.dropped[BELOW_MIN_EXAMPLES] += len(small)
             metrics = {name: value for name, value in metrics.items() if name not in small}
             role = "Evaluate" if is_test else "Train"
-            self._by_silo[silo] = {"role": role, **self._apply_thresholds(silo_sums, min_cohort=1)}
+            self._by_silo[silo] = {"role": role, **_summarize(self._release(silo_sums, min_cohort=1), silo_sums)}
             self._class_metrics |= _find_class_metrics(silo_sums)
             self._withheld |= {(role, name) for name in _find_rare_class_metrics(silo_sums, min_examples) - small}
         pooled.add(examples, metrics)
+
+    def take_unmasked(self, sums: Reducer) -> None:
+        """Takes the secure sum in place of the silos' reports, which have no metrics then."""
+        if self._spec.only_evaluates:
+            self._external = sums
+        else:
+            self.training = sums
 
     def by_silo(self) -> dict[str, dict[str, Any]]:
         """Returns each silo's results, by its name; {} unless the job asks for them."""
@@ -80,29 +93,87 @@ class EvaluationSums:
                 chosen.add(smallest)
         return chosen
 
+    @cached_property
+    def released_external(self) -> ReleasedMetrics:
+        """The test silos' pooled metrics. Read it only after the last of them has been added."""
+        return self._release(self._external, min_cohort=self._spec.privacy.min_cohort)
+
     def external(self) -> dict[str, Any]:
-        """Returns the numbers of test silos that have evaluated and that are missing, with their pooled results if they
-        pass the thresholds; {} in a job without test silos."""
+        """Returns how many test silos have evaluated and are missing, with their pooled results; {} without any."""
         if not self._test_silos:
             return {}
-        counted = self._external.members
-        released = self._apply_thresholds(self._external, min_cohort=self._spec.privacy.min_cohort)
-        return {"silos": counted, "missing": len(self._test_silos) - counted, **released}
+        sums = self._external
+        released = self.released_external
+        results = {"silos": sums.members, "missing": len(self._test_silos) - sums.members, **_summarize(released, sums)}
+        if released.values:
+            results["kinds"] = {name: next(iter(sums.sums[name].kinds)) for name in released.values}
+        optional = {"pooled": dict(released.pooled), "omitted": _count_omitted(sums, released.values)}
+        return results | {key: value for key, value in optional.items() if value}
 
-    def _apply_thresholds(self, sums: Reducer, *, min_cohort: int) -> dict[str, Any]:
-        """Returns the metrics that may be published, with their confidence intervals."""
+    def count_omitted_training_silos(self, released: ReleasedMetrics) -> dict[str, int]:
+        """Returns how many training silos each pooled value omits, where a threshold can have left silos out."""
+        if self._spec.results.by_silo:
+            return _count_omitted(self.training, released.values)
+        names = [name for name in released.pooled if get_kind(*self.training.sums[name].kinds).omits_silos]
+        return _count_omitted(self.training, names)
+
+    def subgroups(self) -> dict[str, Any]:
+        """Returns the rows of each variable of spec.results.subgroups, or why it is withheld."""
+        spec = self._spec
+        if not spec.results.subgroups:
+            return {}
+        sums = self._external
+        min_cohort = spec.privacy.min_cohort
+        published: Iterable[str] = self.released_external.values
+        if spec.results.by_silo and len(spec.silos) == 1:  # that silo has consented to results under its name
+            min_cohort = 1
+            published = [name for result in self.by_silo().values() for name in result["metrics"]]
+        plans = sums.row_plans
+        if plans is None:
+            # These are the metrics that a secure sum would have had, so that both publish the same rows.
+            censuses = {
+                name: LevelCensus.of(total)
+                for name, total in sums.sums.items()
+                if total.kind and total.members >= min_cohort and name not in sums.unusable
+            }
+            plans = plan_rows(with_missing(spec.results.subgroups), censuses, min_cohort=min_cohort)
+        totals = {name: sums.sums[name] for name in published}
+        return {
+            variable: publish_rows(variable, plan, totals, sums.ranges, spec.privacy.min_examples)
+            for variable, plan in plans.items()
+        }
+
+    def _release(self, sums: Reducer, *, min_cohort: int) -> ReleasedMetrics:
+        """Returns what may be published of the test silos, or of a single silo."""
         min_examples = self._spec.privacy.min_examples
         # The round engine evaluates a model only once, so the releaser need not remember earlier releases.
-        released = Releaser(sums.ranges, Floors(min_cohort, min_examples)).release("evaluate", 0, sums)
-        withheld = _find_rare_class_metrics(sums, min_examples)
-        metrics = {name: value for name, value in released.values.items() if name not in withheld}
-        intervals = {}
-        for name, value in metrics.items():
-            examples = sums.sums[name].examples
-            interval = released.pooled.get(name, {}).get("interval") or accuracy_interval(name, value, examples)
-            if interval:
-                intervals[name] = interval
-        return {"examples": released.examples, "metrics": metrics, "intervals": intervals}
+        releaser = Releaser(sums.ranges, Floors(min_cohort, min_examples), at_test_silos=True)
+        released = releaser.release("evaluate", 0, sums)
+        rare = _find_rare_class_metrics(sums, min_examples) & released.values.keys()
+        return replace(
+            released,
+            values={name: value for name, value in released.values.items() if name not in rare},
+            pooled={name: details for name, details in released.pooled.items() if name not in rare},
+            reasons={**released.reasons, **dict.fromkeys(rare, BELOW_MIN_EXAMPLES)},
+        )
+
+
+def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
+    """Returns the values with their confidence intervals, as the record stores them."""
+    intervals = {}
+    for name, value in released.values.items():
+        of_kind = released.pooled.get(name, {}).get("interval")
+        of_share = accuracy_interval(name, value, sums.sums[name].examples)
+        # For a share of the examples, Wilson's interval is better than a mean's t interval.
+        interval = (of_share or of_kind) if MEAN in sums.sums[name].kinds else (of_kind or of_share)
+        if interval:
+            intervals[name] = interval
+    return {"examples": released.examples, "metrics": released.values, "intervals": intervals}
+
+
+def _count_omitted(sums: Reducer, names: Iterable[str]) -> dict[str, int]:
+    """Returns how many of the silos that have evaluated are not behind each metric, unless all are."""
+    return {name: omitted for name in names if (omitted := sums.members - sums.sums[name].members)}
 
 
 def describe_evaluation(data: str, examples: int, metrics: Mapping[str, float], min_examples: int) -> BaselineMetrics:
@@ -123,20 +194,13 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
 
 
 def _find_class_metrics(sums: Reducer) -> set[str]:
-    """Returns the metrics that come from a confusion matrix, from each class's histogram of scores, or from events."""
-    curves = {name for name, total in sums.sums.items() if any(kind.startswith(CURVES) for kind in total.kinds)}
-    with_events = {name for name, total in sums.sums.items() if CONCORDANCE in total.kinds}
-    return _find_confusion_metrics(sums) | curves | with_events
-
-
-def _find_confusion_metrics(sums: Reducer) -> set[str]:
-    """Returns the metrics that come from a confusion matrix."""
-    return {name for name, total in sums.sums.items() if any(map(BY_CLASS.fullmatch, total.kinds))}
+    """Returns the metrics that reveal how many examples a class has."""
+    return {name for name, total in sums.sums.items() if total.kind and total.kind.has_classes}
 
 
 def _find_rare_class_metrics(sums: Reducer, min_examples: int) -> set[str]:
     """Returns the metrics to withhold. Those of a confusion matrix follow from each other, so they go together."""
-    kinds = {name: next(iter(total.kinds)) for name, total in sums.sums.items() if len(total.kinds) == 1}
-    rare = {name for name, kind in kinds.items() if has_rare_class(kind, sums.sums[name].cells, min_examples)}
-    confusion = _find_confusion_metrics(sums)
-    return rare | confusion if rare & confusion else rare
+    kinds = {name: total.kind for name, total in sums.sums.items() if total.kind}
+    rare = {name for name, kind in kinds.items() if kind.has_rare_class(sums.sums[name].cells, min_examples)}
+    families = {kinds[name].family for name in rare}
+    return rare | {name for name, kind in kinds.items() if kind.family and kind.family in families}

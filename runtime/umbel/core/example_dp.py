@@ -19,7 +19,8 @@ from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
-from umbel.sdk.pooled import Floats, Pooled
+from umbel.sdk.metric_kinds.base import Floats
+from umbel.sdk.pooled import Pooled
 
 NOT_ENSURED = (
     f"{NOISE}.unit: Example or Person needs a client from `umbel.torch.federate` or `federate_loss`, which "

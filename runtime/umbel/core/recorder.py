@@ -15,6 +15,7 @@ from umbel.core.gain_keeper import GainKeeper
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
 from umbel.core.script_metrics import CHANGED, UNCHANGED, PublishedMetrics
+from umbel.core.withheld_metrics import explain_withheld
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
 from umbel.rounds import actions as do
@@ -175,10 +176,11 @@ class Recorder:
             sums = self.new_reducer()
             sums.dropped[NOT_UNMASKED] += 1
         if evaluation:
-            self._evaluation.training = sums
+            self._evaluation.take_unmasked(sums)
         elif not self._noised:
             self._training.sums = sums.sums
             self._training.dropped = sums.dropped
+            self._training.unusable = sums.unusable
 
     # ---- evaluation
 
@@ -202,14 +204,23 @@ class Recorder:
         record.is_initial = action.is_initial
         record.by_silo = self._evaluation.by_silo()
         record.external = self._evaluation.external()
+        record.omitted = self._evaluation.count_omitted_training_silos(released)
+        record.subgroups = self._evaluation.subgroups()
         record.set_metrics("evaluate", released)
         self.gains.close_evaluation(record, self._evaluation.training)
-        if self._job.spec.app.script:
+        if self._job.spec.app.script and self._job.spec.only_evaluates:
+            self._published.add(record, self._evaluation.released_external)
+        elif self._job.spec.app.script:
             released = self._published.add(record, released)
         record.evaluation = {"silos": action.silos, "missing": action.missing}
         if released.examples is not None:
             record.evaluation["examples"] = released.examples
         return released
+
+    def explain_withheld(self, record: RoundRecord, released: ReleasedMetrics) -> dict[str, str]:
+        """Returns the metrics of a closed evaluation that the job has to warn about, each with its cause."""
+        of_test_silos = self._evaluation.released_external.reasons if record.external else {}
+        return explain_withheld(self._job, record, {**of_test_silos, **released.reasons})
 
     def describe_if_best(self, values: Mapping[str, float], silos: do.Comparison) -> dict[str, Any]:
         return describe_if_best(self._job, values, self.best, silos)

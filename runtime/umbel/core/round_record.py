@@ -57,6 +57,8 @@ class RoundRecord:
     departures: dict[str, int] = field(default_factory=dict)
     by_silo: dict[str, dict[str, Any]] = field(default_factory=dict)
     external: dict[str, Any] = field(default_factory=dict)
+    omitted: dict[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
+    subgroups: dict[str, Any] = field(default_factory=dict)  # see `umbel.aggregation.subgroup_rows`
     restored_round: int = 0
     closing: str = ""  # empty unless it is a closing round; see `umbel.core.script_metrics`
     kept_metrics: list[str] = field(default_factory=list)  # the names in ``evaluate`` that are from the round before
@@ -88,6 +90,8 @@ class RoundRecord:
         self.departures = {}
         self.by_silo = {}
         self.external = {}
+        self.omitted = {}
+        self.subgroups = {}
         self.restored_round = 0
         self.closing = ""
         self.kept_metrics = []
@@ -136,6 +140,8 @@ class RoundRecord:
             **({"pooled": dict(self.pooled)} if self.pooled else {}),
             **({"bySilo": dict(self.by_silo)} if self.by_silo else {}),
             **({"external": dict(self.external)} if self.external else {}),
+            **({"omitted": dict(self.omitted)} if self.omitted else {}),
+            **({"subgroups": dict(self.subgroups)} if self.subgroups else {}),
             **({"noise": dict(self.noise)} if self.noise else {}),
             **({"epsilon": self.epsilon} if self.epsilon is not None else {}),
             **({"departures": dict(self.departures)} if self.departures else {}),

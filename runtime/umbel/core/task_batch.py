@@ -15,6 +15,7 @@ from umbel.common.failure import Failure
 from umbel.core.silo_state import State
 from umbel.core.training_notes import TrainingNotes
 from umbel.privacy.noise import Noise
+from umbel.sdk.metric_rules import MetricRules
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout, Tensor
 
@@ -54,6 +55,7 @@ class JoinedJob:
     weights: Mapping[str, int] = field(default_factory=dict)
     single_updates: bool = False
     model_differences: bool = False
+    metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
 
     @cached_property
@@ -85,7 +87,9 @@ class JoinedJob:
         model = message["model"]
         tensors = tuple(Tensor(**{**tensor, "shape": tuple(tensor["shape"])}) for tensor in model["tensors"])
         noise = Noise.from_message(message["noise"]) if message["noise"] else None
-        return cls(**{**message, "noise": noise, "model": Layout(tensors).with_frozen(dict(model["frozen"]))})
+        layout = Layout(tensors).with_frozen(dict(model["frozen"]))
+        rules = MetricRules(**message["metric_rules"])
+        return cls(**{**message, "noise": noise, "model": layout, "metric_rules": rules})
 
 
 @dataclass(frozen=True, slots=True)

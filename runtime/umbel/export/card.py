@@ -22,6 +22,7 @@ from umbel.manifest.merging import DATA_KEY, ROLE_KEY
 from umbel.provenance.origin import SIMULATION, TRIAL
 from umbel.provenance.record_file import Record, locate_record
 from umbel.provenance.redaction import OMITTED, redact_manifest
+from umbel.report.metric_notes import MEAN_OVER_SILOS, POOLED, describe_labels
 from umbel.sdk.data_names import DataNames, divisors_of
 
 CARD = "README.md"
@@ -167,7 +168,9 @@ def _describe_training(record: Record) -> Iterator[str]:
             yield "These metrics are that silo's own, on its held-out data."
         else:
             measured = "each participant's personal model, and not this one alone," if is_personal else "it"
-            yield f"These metrics measure {measured} on held-out data, pooled over the participants."
+            yield f"These metrics measure {measured} on the participants' held-out data."
+            if (pooled := record.get("pooledMetrics")) is not None:  # records before 0.9 do not say
+                yield from describe_labels({name: POOLED if name in pooled else MEAN_OVER_SILOS for name in metrics})
         yield from _tabulate_metrics(metrics, record.get("metricNoise", {}))
     else:
         yield "The job has published no evaluation of this model."

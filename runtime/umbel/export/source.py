@@ -21,6 +21,7 @@ from umbel.runner.directory import FACTS, RunDirectory
 from umbel.sdk.data_names import DataNames, listed, names_in, names_of_file
 from umbel.sdk.model_file import ModelFile, ModelFileError
 from umbel.tensors.layout import matches
+from umbel.tensors.placeholder import NO_MODEL, is_placeholder_file
 
 NO_RECORD = (
     "there is no {} beside the model, so nothing shows that the code and its settings are those of the training; with "
@@ -92,6 +93,8 @@ def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
     run = RunDirectory.open(manifest.parent) if is_run else None
     if model and best:
         raise ExportError("--best: --model already names the file; leave one of them out")
+    if is_placeholder_file(model) if model else job.spec.only_evaluates and run and not run.model.exists():
+        raise ExportError(f"{path}: {NO_MODEL}, which `umbel report --export` writes as files")
     model = (model or _choose_model(path, run, job, best=best)).absolute()
     file = ModelFile(model, mapped=True)
     _check_private(file, job)

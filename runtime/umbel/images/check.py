@@ -7,18 +7,20 @@ import re
 from dataclasses import replace
 from typing import NamedTuple
 
+from umbel.client.evaluation_checks import TO_EVALUATE
 from umbel.errors import CliError
 from umbel.images.builder import Builder, CodeFailed, last_line, own_fault
 from umbel.images.packages import needed_extras
 from umbel.images.probe import LAYOUT, NO_COMPILER, PROGRAM, ImageFacts
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import USUAL_APP, terms_of
-from umbel.server.initial_model import NO_GPU
+from umbel.server.initial_model import NO_GPU, training_of
 from umbel.sizing import advice
 from umbel.sizing.job import PROCESS_BYTES, job_needs
 from umbel.sizing.need import Need
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.layout import Layout
+from umbel.tensors.placeholder import is_placeholder
 
 # How the loader of a client and the runner of a script report an import that has failed.
 FAILED_IMPORT = re.compile(r"raised (ModuleNotFoundError|ImportError)\b|, which is not installed|: no module '")
@@ -35,6 +37,11 @@ class ImageMeasurement(NamedTuple):
     layout: Layout | None
     fault: str = ""  # of a script that the server does not have to run
     lacks_compiler: bool = False  # it has torch, but nothing for torch.compile
+
+    @property
+    def has_no_model(self) -> bool:
+        """Whether the code only evaluates, and loads its own models."""
+        return self.layout is not None and is_placeholder(tensor.name for tensor in self.layout.tensors)
 
 
 def app_of(job: FederatedJob) -> str:
@@ -57,6 +64,7 @@ def _training_app(job: FederatedJob, *, optional: bool) -> str:
             f"--config={json.dumps(dict(spec.settings().common))}",
             f"--local-parameters={json.dumps(list(spec.model.local_parameters))}",
             *(["--optional"] if optional else []),
+            *([f"--training={json.dumps(training_of(job))}"] if spec.only_evaluates else []),
         ]
     )
 
@@ -101,6 +109,8 @@ def what_has_run(job: FederatedJob, measured: ImageMeasurement) -> str:
         return f"checked only the imports of {code}, up to where it needs spec.prepare; try the rest with `umbel run`"
     if measured.layout is None:
         return f"{measured.fault or 'there is no `initial`'}; the server can do without, but a silo has to run the code"
+    if measured.has_no_model:
+        return f"checked: {f'{code} runs up to `report`,' if spec.app.script else 'the client loads'} {as_in_a_pod}"
     return f"checked: {code} runs {'up to its loop, ' if spec.app.script else ''}{as_in_a_pod}"
 
 
@@ -114,7 +124,11 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
     """Raises CliError if `initial` fails."""
     done = builder.run(image, ["python", "-m", "umbel.images.probe", app_of(job)])
     if done.returncode == 0:
-        return measurement(done.stdout)._replace(fault=own_fault(done.stderr))
+        measured = measurement(done.stdout)._replace(fault=own_fault(done.stderr))
+        if measured.has_no_model and not job.spec.only_evaluates:
+            remedy = "call `report` inside a loop over `rounds`" if job.spec.app.script else "give the client a `fit`"
+            raise CodeFailed(f"spec.app: the code does not train; {remedy}, {TO_EVALUATE}")
+        return measured
     own = own_fault(done.stderr)
     _reject_failed_import(image, own)
     if own:

@@ -163,12 +163,16 @@ class ComparisonTerms:
 class JobTerms:
     """The settings of a job that a silo approves, and to which its client then holds the server.
 
-    ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program, a
-    script or noise, those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum.
-    ``metrics``: each metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where
-    each silo applies its own. ``spool``: spec.server.spool, if the server may keep updates on its disk. ``by_silo``:
-    spec.results.bySilo, which is the consent to results under the silo's name. ``test_silos``: the settings of
-    each silo that only evaluates, by its name; these are not in ``silos``.
+    Attributes:
+        silos: Each silo's own `config`, by its name. Under secure aggregation every silo of the secure sums is listed;
+            with a program, a script or noise, those that have a `config`.
+        threshold: The minimum number of silos behind a secure sum.
+        metrics: Each metric's min and max, or None.
+        weights: spec.strategy.weights under secure aggregation, where each silo applies its own.
+        spool: spec.server.spool, if the server may keep updates on its disk.
+        by_silo: spec.results.bySilo, which is the consent to results under the silo's name.
+        test_silos: The settings of each silo that only evaluates, by its name. These silos are also in ``silos`` only
+            in an evaluation job under secure aggregation.
     """
 
     image: str
@@ -198,6 +202,7 @@ class JobTerms:
     preparation: Mapping[str, Any] | None = None  # see `umbel.manifest.preparation.terms_of`
     test_silos: Mapping[str, Mapping[str, Any]] | None = None
     comparison: ComparisonTerms | None = None
+    subgroups: Mapping[str, Sequence[str]] | None = None
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -210,14 +215,14 @@ class JobTerms:
         fixes_config = spec.app.program or spec.app.script or spec.prepare or spec.privacy.differential_privacy
         compares = spec.results.compare_with  # a trial must have had the same config
         training_silos = [silo for silo in spec.silos if silo.role != "Evaluate"]
-        listed_silos = [silo for silo in training_silos if masks or ((fixes_config or compares) and silo.config)]
+        listed_silos = [silo for silo in training_silos if (fixes_config or compares) and silo.config]
         silo_configs = spec.settings().own
         return cls(
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
             config=dict(spec.settings().common),
-            silos={silo.name: dict(silo.config) for silo in listed_silos},
+            silos={silo.name: dict(silo.config) for silo in (spec.quorum_silos if masks else listed_silos)},
             strategy=spec.strategy.name,
             parameters=dict(spec.strategy.parameters),
             weighting=str(spec.strategy.weighting),
@@ -240,6 +245,7 @@ class JobTerms:
             preparation=terms_of(spec),
             test_silos={name: dict(silo_configs[name]) for name in sorted(spec.test_silos)} or None,
             comparison=ComparisonTerms.of(job),
+            subgroups={variable: list(levels) for variable, levels in (spec.results.subgroups or {}).items()} or None,
         )
 
     @classmethod
@@ -269,8 +275,8 @@ class JobTerms:
     def for_silo(self, silo: str) -> JobTerms:
         """Returns the terms that the hub shows to one silo. Unless all silos have to sign the same terms, it does not
         see the others' `config`, and its approval outlasts changes of the list of silos."""
-        # ``client`` is a command line only under secure aggregation (see `for_agents`), and a test silo signs nothing.
-        if self.only_evaluates(silo) and ScriptCommand.of(self.client):
+        # ``client`` is a command line only under secure aggregation (see `for_agents`).
+        if not self.signed_by(silo) and ScriptCommand.of(self.client):
             return replace(self, client=STAND_IN)  # by which its client knows that a script has to run to its end
         if self.secure_aggregation or self.program or not (self.silos or self.test_silos):
             return self
@@ -280,7 +286,13 @@ class JobTerms:
 
     def signed_by(self, silo: str) -> bool:
         """Whether the silo is in secure sums, whose silos check that all have the same terms."""
-        return bool(self.secure_aggregation) and not self.only_evaluates(silo)
+        return bool(self.secure_aggregation) and (self.is_masked_evaluation or not self.only_evaluates(silo))
+
+    @property
+    def is_masked_evaluation(self) -> bool:
+        """Whether this is an evaluation job under secure aggregation."""
+        all_evaluate = bool(self.silos) and self.silos.keys() == (self.test_silos or {}).keys()
+        return bool(self.secure_aggregation) and all_evaluate and not self.by_silo
 
     def only_evaluates(self, silo: str) -> bool:
         return silo in (self.test_silos or ())
@@ -329,7 +341,7 @@ class JobTerms:
     def text(self) -> str:
         """The canonical JSON. It has newer fields only if they are set, so that other terms keep their digests."""
         unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None, "test_silos": None}
-        unset["comparison"] = None
+        unset |= {"comparison": None, "subgroups": None}
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 

@@ -54,6 +54,8 @@ def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
             else (*_COUNTS, "evaluate")
         )
         attempts[key] = {name: stored[name] for name in names if name in stored}
+        if "pooled" in stored:
+            attempts[key]["pooled"] = sorted(stored["pooled"])
     return [attempts[key] for key in sorted(attempts)]
 
 
@@ -68,7 +70,12 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
     for measured in (round, restored):
         for attempt in attempts:
             if attempt["round"] == measured and attempt.get("evaluate") and not last.get("evaluate"):
-                last = {**last, "evaluate": attempt["evaluate"], "noise": attempt.get("noise")}
+                last = {
+                    **last,
+                    "evaluate": attempt["evaluate"],
+                    "noise": attempt.get("noise"),
+                    "pooled": attempt.get("pooled", ()),
+                }
     if restored in committed:  # the closing round may have added only the metrics of a test set
         last = {**last, "evaluate": {**committed[restored].get("evaluate", {}), **last.get("evaluate", {})}}
     committed.pop(0, None)  # the evaluation of a model that was not trained
@@ -91,6 +98,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
             "partialUpdates": sum(attempt.get("partial", 0) for attempt in committed.values()),
         },
         "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
+        "pooledMetrics": _list_pooled_metrics(origin, last),
         **({"gains": origin.gains[str(round)]} if str(round) in origin.gains else {}),
         **({"metricNoise": dict(last["noise"])} if last.get("noise") else {}),
         "privacy": _describe_privacy(origin, history),
@@ -109,9 +117,15 @@ def narrow_record(record: Record, config: Mapping[str, Any]) -> Record:
     """Returns a silo's copy, which has neither names nor counts of other silos. ``config``: that silo's."""
     narrowed = {name: record[name] for name in _SILO_MAY_KNOW}
     narrowed["metrics"] = {"evaluate": record["metrics"]["evaluate"]}
-    narrowed |= {name: record[name] for name in ("metricNoise", "restoredRound") if name in record}
+    narrowed |= {name: record[name] for name in ("metricNoise", "pooledMetrics", "restoredRound") if name in record}
     narrowed["manifest"] = narrow_to_silo(record["manifest"], config)
     return narrowed
+
+
+def _list_pooled_metrics(origin: Origin, attempt: Attempt) -> list[str]:
+    """Returns the evaluated metrics that are not means over silos. Under DP-SGD, all come from pooled counts."""
+    noise = origin.manifest["spec"]["privacy"].get("differentialPrivacy")
+    return sorted(attempt.get("evaluate" if noise and noise["unit"] != "Member" else "pooled") or ())
 
 
 def _describe_image(origin: Origin) -> dict[str, str | None] | None:

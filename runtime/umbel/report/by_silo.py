@@ -9,15 +9,17 @@ from umbel.common.baselines import ALONE, BEST_ALONE, INITIAL, name_gain
 from umbel.common.console_table import format_table
 from umbel.core.evaluation_sums import accuracy_interval
 from umbel.privacy.counts import ACCURACY
+from umbel.report.metric_notes import list_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
+from umbel.report.validation.estimates import estimate_lines
 
 TEST_SILOS_NOTE = "In this job, test silos have neither trained the model nor helped choose it."
 CELLS_NOTE = (
-    "Brackets hold 95 % confidence intervals: DeLong's for the AUC, otherwise from Wilson's; a mean over classes has "
-    "the mean of their limits. A dash: undefined, not reported, or below the privacy threshold, or withheld to protect "
-    "a silo that is."
+    "Brackets hold 95 % confidence intervals: DeLong's for the AUC, Student's for a mean, otherwise from Wilson's; a "
+    "mean over classes has the mean of their limits. A dash: undefined, not reported, or below the privacy threshold, "
+    "or withheld to protect a silo that is."
 )
 FOOTER = "Every silo that is named here has consented to results by silo. All other numbers are pooled."
 ROLES = {"Train": "training", "Evaluate": "test"}
@@ -110,12 +112,13 @@ def _title(record: Record, model: str) -> str:
 
 
 def name_table(record: Record, records: Sequence[Record]) -> str:
-    return _title(record, f": {name_model(record, records)}")
+    return _title(record, "" if record.is_of_evaluation_job else f": {name_model(record, records)}")
 
 
 def explain_table(record: Record) -> str:
     has_test_silos = record.external or any(own.role == "Evaluate" for own in record.by_silo.values())
-    return f"{TEST_SILOS_NOTE} {CELLS_NOTE}" if has_test_silos else CELLS_NOTE
+    notes = [TEST_SILOS_NOTE, CELLS_NOTE] if has_test_silos else [CELLS_NOTE]
+    return " ".join([*notes, *(f"Note that {text}." for text in list_caveats(record))])
 
 
 def by_silo_sections(records: Sequence[Record], initial: Record | None) -> Iterator[str]:
@@ -127,8 +130,12 @@ def by_silo_sections(records: Sequence[Record], initial: Record | None) -> Itera
 
 def by_silo_lines(records: Sequence[Record], initial: Record | None = None) -> Iterator[str]:
     for record in shown_records(records):
+        if record.is_of_evaluation_job:
+            yield from estimate_lines(record)
+            if not record.by_silo:
+                continue
         rows = rows_of(record, initial)
         model = f", round {record.round}" + (" (the best model)" if record.best else "")
-        yield f"{_title(record, model)}:"
+        yield f"{_title(record, '' if record.is_of_evaluation_job else model)}:"
         lines = format_table(rows) if len(rows) > 1 else ["none"]
         yield from (f"  {line}" for line in lines)

@@ -18,6 +18,7 @@ from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
 from umbel.report.gains import gains_in
 from umbel.report.gains_section import gains_section
+from umbel.report.metric_notes import describe_labels, label_metrics
 from umbel.report.model_record import record_section
 from umbel.report.models import models_section, name_model
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
@@ -26,6 +27,8 @@ from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric
 from umbel.report.scaling import Scaling, scaling_section
 from umbel.report.silos import silos_section
 from umbel.report.units import in_bytes, in_grams, in_kwh, in_percent, in_rounds, in_seconds
+from umbel.report.validation.estimates import describe_silos
+from umbel.report.validation.sections import validation_sections
 from umbel.rounds import reasons
 
 OUTCOME_WORDS = {"timedOut": "timed out"}
@@ -36,6 +39,7 @@ ENDINGS = {
     reasons.SOME_SCRIPTS_ENDED: "The job ended after {}, but its scripts did not all end together.",
     reasons.BUDGET_SPENT: "The privacy budget was spent after {}.",
 }
+SECURE_AGGREGATION = "secure aggregation"  # among the settings
 TENTHS = ("lowestTenth", "highestTenth")
 GATHER_SHOWN = 3  # a wait for members is shown if it took at most this many times the rest of a round
 
@@ -65,6 +69,15 @@ class Report:
     model_record: ModelRecord | None = None  # None for the model of an earlier release
     initial: Record | None = None  # with spec.evaluation.initial
 
+    @property
+    def evaluation(self) -> Record | None:
+        """The one record of an evaluation job."""
+        return next((record for record in self.records if record.is_of_evaluation_job), None)
+
+    @property
+    def masks_test_silos(self) -> bool:
+        return self.evaluation is not None and self.settings.get(SECURE_AGGREGATION) in ("Quorum", "Everyone")
+
 
 def render(report: Report, *, only_results: bool = False) -> str:
     silos = silos_section(report.silos, report.advice)
@@ -76,17 +89,18 @@ def render(report: Report, *, only_results: bool = False) -> str:
         *(silos if warned else ()),
         *gains_section(gains_in(report.model_record), report.records),
         *models_section(evaluations),
-        *_curves(evaluations),
-        *by_silo_sections(evaluations, report.initial),
+        *_curves(evaluations, label_metrics(evaluations, report.model_record)),
+        *(() if report.evaluation and not report.evaluation.by_silo else by_silo_sections(evaluations, report.initial)),
         *pooled_section(evaluations),
+        *_test_silo_sections(report),
         *scaling_section(report.scaling),
         *_spreads(evaluations),
     ]
     if not only_results:
         sections += [
-            *_rounds(report.records, len(report.silos)),
+            *(() if report.evaluation else _rounds(report.records, len(report.silos))),
             *(() if warned else silos),
-            *_energy(report),
+            *(() if report.evaluation else _energy(report)),
             _settings(report.settings),
             *([record_section(report.model_record)] if report.has_model else []),
         ]
@@ -95,6 +109,12 @@ def render(report: Report, *, only_results: bool = False) -> str:
     return page(
         report.job, header(report.job, report.outcome or "Not ended", kind, _subtitle(report)), sections, footer
     )
+
+
+def _test_silo_sections(report: Report) -> Iterable[str]:
+    for record in shown_records(report.records):
+        title = "Results" if report.evaluation else f"Test silos: {name_model(record, report.records)}"
+        yield from validation_sections(record, title, has_masks=report.masks_test_silos)
 
 
 def _subtitle(report: Report) -> str:
@@ -119,6 +139,18 @@ def _sentence(text: str) -> str:
 
 
 def _tiles(report: Report) -> str:
+    results = report.evaluation.external if report.evaluation else None
+    if results is None:
+        shown = _summarize_training(report)
+    else:
+        shown = [("evaluated in", describe_silos(results))]
+        shown += [("examples", f"{results.examples:,}")] if results.examples else []
+        shown += [(name, f"{value:.3g}") for name, value in results.metrics.items()][:4]
+    tiles = (f"<div><dt>{html.escape(name)}</dt><dd>{html.escape(value)}</dd></div>" for name, value in shown)
+    return f'<dl class="tiles">{"".join(tiles)}</dl>'
+
+
+def _summarize_training(report: Report) -> list[tuple[str, str]]:
     records = report.records
     committed = [r for r in records if r.committed]
     restored, until_then = until_restored(records)
@@ -159,11 +191,10 @@ def _tiles(report: Report) -> str:
     abandoned = len(records) - len(committed)
     if abandoned:
         shown.append(("abandoned attempts", str(abandoned)))
-    tiles = (f"<div><dt>{html.escape(name)}</dt><dd>{html.escape(value)}</dd></div>" for name, value in shown)
-    return f'<dl class="tiles">{"".join(tiles)}</dl>'
+    return shown
 
 
-def _curves(records: Sequence[Record]) -> Iterable[str]:
+def _curves(records: Sequence[Record], labels: Mapping[str, str]) -> Iterable[str]:
     figures = []
     flat = []
     for name in metric_names(records):
@@ -182,11 +213,9 @@ def _curves(records: Sequence[Record]) -> Iterable[str]:
             figures.append(figure(name, report_charts.lines(series), [(s.name, s.css) for s in series]))
     if figures or flat:
         start = " Round 0 is the initial model." if records[0].round == 0 else ""
-        yield section(
-            "Learning curve",
-            f"By round: weighted means over its silos or devices, or values of their pooled data.{start}",
-            [*figures, *flat],
-        )
+        training = ["Training metrics are means over silos."] if any(record.train for record in records) else []
+        note = " ".join(["By round.", *describe_labels(labels), *training])
+        yield section("Learning curve", note + start, [*figures, *flat])
 
 
 def _spreads(records: Sequence[Record]) -> Iterable[str]:

@@ -6,12 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Any
 
-from umbel.aggregation.details import wilson
 from umbel.report import charts
 from umbel.report.charts import Series
+from umbel.report.metric_notes import describe_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import figure, section, table
-from umbel.report.records import Record, describe_coarse_bins
+from umbel.report.records import Record
+from umbel.sdk.metric_kinds.intervals import wilson
 
 DIAGONAL = Series("diagonal", "c-gather", [(0.0, 0.0), (1.0, 1.0)])
 NOTE = (
@@ -29,17 +30,17 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
             for name, pooled in shown.pooled.items()
         ]
         figures = [figure("Values", table(["metric", "value", "interval"], rows), [])]
-        for part, draw in (("matrix", _confusion), ("groups", _curves)):
+        for part, draw in (("matrix", draw_confusion), ("groups", _curves)):
             names: dict[str, list[str]] = {}  # metrics of the same predictions share their figures
             for name in (name for name, pooled in shown.pooled.items() if part in pooled):
                 names.setdefault(repr(shown.pooled[name][part]), []).append(name)
             figures += [made for same in names.values() for made in draw(", ".join(same), shown.pooled[same[0]])]
         # An untrained model often gives all examples the same score, which is no fault.
-        notices = describe_coarse_bins(shown) if shown.round or len(records) == 1 else []
+        notices = describe_caveats(shown.pooled, shown.omitted) if shown.round or len(records) == 1 else ()
         yield section(f"Pooled data: {model}", NOTE + "".join(f" Note that {text}." for text in notices), figures)
 
 
-def _confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:
+def draw_confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:
     def cell(count: int | None) -> str:
         if count is None:
             return "–"

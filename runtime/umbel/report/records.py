@@ -12,20 +12,36 @@ from typing import Any
 
 from umbel.core.round_record import PHASES
 from umbel.errors import CliError
-from umbel.sdk.pooled import TOLERANCE
 
 LOSS = "loss"
 OUTCOMES = ("full", "partial", "declined", "rejected", "timedOut", "lost")
-EVALUATION_FIELDS = ("evaluate", "evaluation", "pooled", "epsilon", "noise", "spread", "best", "by_silo", "external")
+EVALUATION_FIELDS = (
+    "evaluate",
+    "evaluation",
+    "pooled",
+    "epsilon",
+    "noise",
+    "spread",
+    "best",
+    "by_silo",
+    "external",
+    "omitted",
+)
 
 
 @dataclass(frozen=True, slots=True)
 class SiloResults:
     """The evaluation of a model in one silo, or in all test silos together.
 
-    ``role``: Train or Evaluate. ``examples``: None if withheld. ``intervals``: the ends of the 95 % confidence
-    interval of each metric that has one. ``missing``: the number of test silos that did not evaluate.
-    ``baselines``: the silo's values for spec.results.compareWith, by the names of `name_gain`.
+    Attributes:
+        role: Train or Evaluate.
+        examples: None if it is withheld.
+        intervals: The ends of the 95 % confidence interval of each metric that has one.
+        missing: The number of test silos that did not evaluate, beside the ``silos`` that did.
+        baselines: The silo's values for spec.results.compareWith, by the names of `name_gain`.
+        kinds: The kind of each metric, which is empty for a mean over silos. Releases before 0.9 stored none.
+        pooled: The curves and further statistics of each pooled metric.
+        omitted: How many of the ``silos`` are not behind a metric.
     """
 
     role: str
@@ -34,14 +50,27 @@ class SiloResults:
     intervals: Mapping[str, Sequence[float]]
     missing: int = 0
     baselines: Mapping[str, float] = field(default_factory=dict)
+    silos: int = 1
+    kinds: Mapping[str, str] = field(default_factory=dict)
+    pooled: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    omitted: Mapping[str, int] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, data: Mapping[str, Any]) -> SiloResults:
         examples = None if data["examples"] is None else int(data["examples"])
         intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
-        role = str(data.get("role", "Evaluate"))
-        missing = int(data.get("missing", 0))
-        return cls(role, examples, _finite(data["metrics"]), intervals, missing, _finite(data.get("baselines")))
+        return cls(
+            role=str(data.get("role", "Evaluate")),
+            examples=examples,
+            metrics=_finite(data["metrics"]),
+            intervals=intervals,
+            missing=int(data.get("missing", 0)),
+            baselines=_finite(data.get("baselines")),
+            silos=int(data.get("silos", 1)),
+            kinds=dict(data.get("kinds", {})),
+            pooled=dict(data.get("pooled", {})),
+            omitted=dict(data.get("omitted", {})),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +115,14 @@ class Record:
     external: SiloResults | None = None  # pooled over the test silos
     absent: int = 0  # silos that every round asks, and that were not there to be invited
     restored_round: int = 0  # the one whose model this closing round has brought back
+    omitted: Mapping[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
+    subgroups: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # see `umbel.aggregation.subgroup_rows`
+
+    @property
+    def is_of_evaluation_job(self) -> bool:
+        """Whether the job has only test silos."""
+        has_training_silos = self.evaluation.get("silos") or self.evaluation.get("missing")
+        return self.round == 0 and self.external is not None and not has_training_silos
 
     @property
     def below_threshold(self) -> bool:
@@ -129,6 +166,8 @@ def parse(data: Mapping[str, Any]) -> Record:
         update_error=float(data.get("updateError") or 0.0),
         best=bool(data.get("best")),
         by_silo={str(silo): SiloResults.parse(found) for silo, found in dict(data.get("bySilo") or {}).items()},
+        omitted=dict(data.get("omitted") or {}),
+        subgroups=dict(data.get("subgroups") or {}),
         external=SiloResults.parse(data["external"]) if data.get("external") else None,
     )
 
@@ -209,16 +248,6 @@ def incomplete(record: Record) -> list[str]:
     silos = record.evaluation.get("silos", 0)
     missing = record.evaluation.get("missing", 0)
     return [f"evaluated by {silos} of {silos + missing} silos"] if missing and record.evaluate else []
-
-
-def describe_coarse_bins(record: Record) -> list[str]:
-    """Returns a notice for each metric of the pooled data that its bins may have changed."""
-    return [
-        f"the pooled scores of {name} lie so close together that their bins can change it by more than {TOLERANCE}; "
-        "unless they are equal, spread them out in the same way in every silo"
-        for name, details in record.pooled.items()
-        if details.get("coarse")
-    ]
 
 
 def evaluated_metrics(record: Record) -> dict[str, float]:

@@ -47,6 +47,8 @@ figcaption {
 }
 svg { display: block; width: 100%; height: auto; margin-top: 6px; }
 svg text { fill: var(--soft); font-size: 11px; font-variant-numeric: tabular-nums; }
+svg text.ink { fill: var(--ink); font-size: 13px; } .axis { stroke: var(--ink); } .mark { stroke: currentColor; }
+.bin { fill-opacity: .35; stroke: currentColor; } .null { stroke: var(--soft); stroke-dasharray: 4 3; }
 .grid { stroke: var(--rule); }
 .line { fill: none; stroke: currentColor; stroke-width: 2; stroke-linejoin: round; }
 .dot, rect { fill: currentColor; }

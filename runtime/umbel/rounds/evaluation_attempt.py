@@ -35,6 +35,7 @@ class EvaluationAttempt:
     is_initial: bool = False  # it is that of spec.evaluation.initial
     unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
     ineligible: set[str] = field(default_factory=set)  # those in ``declined`` that could do it at another time
+    masked: frozenset[str] = frozenset()  # those that have answered, and are asked for the secure sum
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -61,8 +62,9 @@ class EvaluationAttempt:
 
     def restrict_to_unmasked(self, silos: frozenset[str], reporters: Mapping[str, int]) -> None:
         """Under secure aggregation, only the silos in the secure sum count."""
-        self.declined |= self.counted - silos
-        self.counted &= silos
+        self.declined |= self.masked - silos
+        self.counted -= self.declined
+        self.tested -= self.declined
         self.anonymous_counts = {name: count for name, count in reporters.items() if count < len(silos)}
         # Without an entry, `reporters` would name all silos, and each would count as having met stopWhen's target.
         self._reporters = {name: set() for name in self.anonymous_counts}

@@ -201,6 +201,7 @@ class Evaluated:
     metrics: Mapping[str, float]
     infinite: frozenset[str] = frozenset()
     noise: Mapping[str, float] = field(default_factory=dict)
+    withheld: Mapping[str, str] = field(default_factory=dict)  # the metrics to warn about, each with its cause
 
 
 @value

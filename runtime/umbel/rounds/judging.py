@@ -38,6 +38,7 @@ def close_evaluation(state: State, evaluation: EvaluationAttempt) -> do.CloseEva
 
 def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:
     """Take in the released metrics. Returns how the job ends because of them; None if it goes on."""
+    state.saved.withheld |= event.withheld
     if evaluation.is_initial:
         return _conclude_initial(state, evaluation, event)
     initial = state.saved.initial
@@ -45,8 +46,10 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         initial.compare(state.job, event, _compare_reporters(state, evaluation, initial.metric).silos.digest)
     only_evaluates = not state.settings.total and not state.saved.committed  # a total of 0 also ends a training
     if only_evaluates and not evaluation.counted and not evaluation.tested:
-        fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
-        return do.Finish("Failed", reasons.NOTHING_EVALUATED, f"{fault}; {_advise_on_no_evaluation(evaluation)}")
+        state.saved.evaluated = -1  # nothing was released, so a resumed job tries again
+        return do.Finish("Failed", reasons.NOTHING_EVALUATED, _explain_no_evaluation(state, evaluation))
+    if state.job.spec.only_evaluates:
+        state.saved.unevaluated_silos = len(evaluation.test_silos - evaluation.tested)
     spec = state.job.spec
     stopping = state.saved.stopping
     watched = spec.rounds.stop_when.metric or LOSS
@@ -115,6 +118,20 @@ def _compare_reporters(state: State, evaluation: EvaluationAttempt, metric: str)
     # Once all members have evaluated, no other set can be larger, so one of the same size is a new reference too.
     complete_size = reference.size if len(evaluation.counted) >= members else members
     return _Reporters(silos, silos.compare_with(reference, complete_size))
+
+
+def _explain_no_evaluation(state: State, evaluation: EvaluationAttempt) -> str:
+    answered = len(evaluation.masked)
+    quorum = state.settings.quorum
+    if answered >= quorum:
+        return (
+            f"{answered} silos have evaluated, but the secure sum of their metrics has failed, because a silo has "
+            "dropped out of it or has refused to unmask it; see the silos' logs, and run the job again"
+        )
+    fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
+    if answered:
+        fault = f"only {answered} of {evaluation.invited} silos have evaluated, and secure aggregation needs {quorum}"
+    return f"{fault}; {_advise_on_no_evaluation(evaluation)}"
 
 
 def _advise_on_no_evaluation(evaluation: EvaluationAttempt) -> str:

@@ -77,6 +77,8 @@ class SavedState:
     closed_unchanged: bool = False  # the closing round has not changed the model
     late_report: bool = False  # a script has called `report` after its loop, without a closing round
     unreported: tuple[str, ...] = ()  # the metrics of model.keep and stopWhen that all evaluations so far have lacked
+    withheld: dict[str, str] = field(default_factory=dict)  # `Evaluated.withheld` of all evaluations so far
+    unevaluated_silos: int = 0  # those that an evaluation job's results lack
     without_best: int = 0  # silos whose closing updates did not have the best weights
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
@@ -157,6 +159,8 @@ class SavedState:
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
             **({"late_report": True} if self.late_report else {}),
             **({"unreported": list(self.unreported)} if self.unreported else {}),
+            **({"withheld": dict(self.withheld)} if self.withheld else {}),
+            **({"unevaluated_silos": self.unevaluated_silos} if self.unevaluated_silos else {}),
             **({"without_best": self.without_best} if self.without_best else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
@@ -189,6 +193,8 @@ class SavedState:
             closed_unchanged=data.get("closed_unchanged", False),
             late_report=data.get("late_report", False),
             unreported=tuple(data.get("unreported", ())),
+            withheld=dict(data.get("withheld", {})),
+            unevaluated_silos=data.get("unevaluated_silos", 0),
             without_best=data.get("without_best", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),

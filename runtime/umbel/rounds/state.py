@@ -94,6 +94,8 @@ class State:
         """Sets how long absent members are waited for. That follows the settings, the members and the last rounds."""
         membership = self.membership
         membership.timeout = self.settings.timeout
+        if membership.test_silos and not membership.outside_quorum:  # code without a model evaluates while it loads
+            membership.timeout = max(membership.timeout, self.settings.evaluation_timeout)
         membership.patience = self.settings.patience
         membership.waits_a_round = membership.patient and self.asks_every_silo()
         membership.full_round_seconds = self.saved.absences.full_round_seconds

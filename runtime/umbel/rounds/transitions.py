@@ -128,7 +128,8 @@ def _step_gathering(state: State) -> bool:
     # All rounds are done. The last model lacks its evaluation if the total was lowered, or is 0.
     if budget.may_evaluate(state) and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
-    end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed")
+    message = "the evaluation is done" if state.job.spec.only_evaluates else f"{committed} rounds committed"
+    end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, message)
     if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
         return True
     _finish_job(state, end)
@@ -495,7 +496,8 @@ def _step_evaluating(state: State) -> bool:
         state.phase = Phase.RELEASING
         state.unmasking = state.masks_evaluations
         if state.unmasking:
-            state.actions.append(do.Unmask(evaluation.round, evaluation.attempt, True, frozenset(evaluation.counted)))
+            evaluation.masked = frozenset(evaluation.counted | evaluation.tested)
+            state.actions.append(do.Unmask(evaluation.round, evaluation.attempt, True, evaluation.masked))
         else:
             state.actions.append(judging.close_evaluation(state, evaluation))
     else:

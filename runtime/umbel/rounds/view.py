@@ -12,10 +12,13 @@ from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
     EPOCHS_LOST,
+    METRIC_WITHHELD,
     NO_CLOSING_ROUND,
     POOL_TOO_SMALL,
     REPORT_AFTER_LOOP,
+    SILOS_MISSING,
     describe_lost_epochs,
+    describe_withheld,
     late_evaluation_warnings,
     missing_silo_warnings,
     unreported_metric_warnings,
@@ -116,6 +119,11 @@ def _collect_warnings(state: State) -> dict[str, str]:
         )
     if saved.unreported:
         warnings |= unreported_metric_warnings(state.job, saved.unreported)
+    if saved.withheld:
+        warnings[METRIC_WITHHELD] = describe_withheld(saved.withheld)
+    if saved.unevaluated_silos:
+        count = f"{saved.unevaluated_silos} of {len(state.membership.test_silos)} silos"
+        warnings[SILOS_MISSING] = f"the results lack {count}, which did not complete the evaluation"
     if saved.late_report:
         warnings[REPORT_AFTER_LOOP] = NO_CLOSING_ROUND
     if saved.lost_rounds:
@@ -221,7 +229,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         queued = len(state.membership.queued())
         waiting = f"; {queued} wait in the queues of their sites" if queued else ""
         are = f"{member} is" if connected == 1 else f"{member}s are"
-        return reason, f"{connected} {are} connected; a round needs {quorum}{waiting}"
+        step = "the evaluation" if state.job.spec.only_evaluates else "a round"
+        return reason, f"{connected} {are} connected; {step} needs {quorum}{waiting}"
     if len(available) < quorum:
         message = f"{len(available)} of {connected} connected {member}s are eligible; a round needs {quorum}"
         return reasons.QUORUM_NOT_ELIGIBLE, message

@@ -5,7 +5,7 @@ The console, the job's status and the report all show these texts. They have cou
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from umbel.job import FederatedJob
@@ -27,6 +27,7 @@ DEADLINE_TOO_NEAR = "DeadlineTooNear"
 EPOCHS_LOST = "EpochsLost"
 POOL_TOO_SMALL = "PoolTooSmall"
 METRIC_NOT_REPORTED = "MetricNotReported"
+METRIC_WITHHELD = "MetricWithheld"
 REPORT_AFTER_LOOP = "ReportAfterLoop"
 
 NO_CLOSING_ROUND = (
@@ -175,6 +176,12 @@ def unreported_metric_warnings(job: FederatedJob, unreported: Collection[str]) -
     ]
     remedy = "have the silos report that name, with enough of them to reach spec.privacy.minCohort and minExamples"
     return {METRIC_NOT_REPORTED: "; ".join([*faults, remedy])} if faults else {}
+
+
+def describe_withheld(causes: Mapping[str, str]) -> str:
+    """Returns the warning about metrics without a pooled value, given each one's cause."""
+    names = {cause: sorted(name for name in causes if causes[name] == cause) for cause in sorted(causes.values())}
+    return "; ".join(f"no pooled value for {', '.join(names[cause])}: {cause}" for cause in names)
 
 
 def describe_lost_epochs(rounds: int) -> str:

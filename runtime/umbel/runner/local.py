@@ -40,6 +40,7 @@ from umbel.runner.remote import hosting
 from umbel.runner.reporting import write_report
 from umbel.runner.status import Status
 from umbel.runner.supervisor import TERMINAL, RunResult, Supervisor
+from umbel.tensors.placeholder import is_placeholder_file
 from umbel.wire import address
 
 
@@ -201,7 +202,7 @@ def _copy_model(run: RunDirectory, status: Status | None) -> bool:
         return False
     told = [Path(status.model)] if status and status.model else []
     found = [path for path in [*told, *run.checkpoints()] if path.is_file()]
-    if not found:
+    if not found or is_placeholder_file(found[0]):
         return False
     _copy(found[0], run.model)
     write_model_records(run, {run.model: int(found[0].parent.name.removeprefix("checkpoint-"))})

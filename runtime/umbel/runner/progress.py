@@ -14,8 +14,10 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from umbel.report.records import LOSS, Record, describe_coarse_bins, final, incomplete, labelled, until_restored
+from umbel.report.metric_notes import list_caveats
+from umbel.report.records import LOSS, Record, final, incomplete, labelled, until_restored
 from umbel.report.units import in_rounds
+from umbel.report.validation.estimates import describe_silos
 from umbel.rounds.reasons import PROGRAM_RUNNING
 from umbel.runner.status import Status
 
@@ -67,14 +69,16 @@ class PlainPresenter(QuietPresenter):
 
     def show(self, status: Status) -> None:
         for record in self._rounds.new(status):
-            click.echo(line(record, status))
+            if status.total or record.round or record.evaluate:  # test silos' results follow the job's outcome
+                click.echo(line(record, status))
         step = (status.round, status.attempt, status.phase)
         if step != self._open_step:
             self._open_step = step
             self._message_due = self._clock() + LONG_SECONDS
         if status.deadline is not None and self._clock() >= self._message_due:
             self._message_due = math.inf
-            self.note(f"{status.phase.lower()} in round {status.round}: {status.times_left}")
+            step_name = f"{status.phase.lower()} in round {status.round}" if status.total else "evaluating"
+            self.note(f"{step_name}: {status.times_left}")
 
 
 class ProgramPresenter(QuietPresenter):
@@ -139,6 +143,8 @@ def _noise(record: Record, name: str) -> str:
 def measured(rounds: int, history: Sequence[Record]) -> str:
     """Returns the number of rounds and the metrics of the final model, as in ``20 rounds, accuracy 0.95, loss
     0.21``."""
+    if history and history[-1].is_of_evaluation_job and (results := history[-1].external):
+        return f"evaluated {f'{results.examples:,} examples ' if results.examples else ''}in {describe_silos(results)}"
     restored, history = until_restored(history)
     values = sorted(final(history).items(), key=lambda item: item[0] == LOSS)
     shown = [f"{name} {value:.4g}{_noise(history[-1], name)}" for name, value in values]
@@ -157,7 +163,7 @@ def describe_results(initial: Record | None, history: Sequence[Record]) -> Itera
         shown = [f"{name} {value:.4g}{_noise(initial, name)}" for name, value in values]
         yield f"initial {', '.join([*shown, *incomplete(initial)])}"
     for record in history[-1:]:
-        yield from describe_coarse_bins(record)
+        yield from list_caveats(record)
 
 
 class TerminalPresenter:
@@ -180,6 +186,8 @@ class TerminalPresenter:
 
 
 def render(job: str, status: Status) -> RenderableType:
+    if not (status.total or status.round):
+        return Text.assemble((job, "bold"), "  ", ("Evaluation", "cyan"), "  ", (status.message, "dim"))
     return Group(_head(job, status), Text(), _table(status))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from umbel.common.subgroups import describe_subgroups
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.preparation import KEPT
@@ -110,8 +111,6 @@ def _origin(run: RunDirectory) -> Iterator[tuple[str, str]]:
 def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     """Yields the names and values of the settings that explain the curves."""
     spec = job.spec
-    rounds = job.spec.rounds
-    parameters = ", ".join(f"{name} {value}" for name, value in spec.strategy.parameters.items())
     yield ("script", spec.app.command.line) if spec.app.command else ("client", spec.app.client)
     if spec.app.config:
         yield "config", ", ".join(f"{name} {scalar(value)}" for name, value in spec.app.config.items())
@@ -119,6 +118,31 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     if own:  # only the names: their values are not published
         yield "with own config", ", ".join(own)
     yield "seed", str(spec.seed)
+    if spec.only_evaluates:
+        yield "silos", str(len(spec.silos))
+    else:
+        yield from _training_settings(job)
+    if spec.results.subgroups:
+        yield "subgroups", describe_subgroups(spec.results.subgroups)
+    privacy = spec.privacy
+    yield (
+        "released from",
+        f"{privacy.min_cohort} {'devices' if spec.pool else 'silos'} and {privacy.min_examples} examples",
+    )
+    if privacy.secure_aggregation:
+        yield report_page.SECURE_AGGREGATION, privacy.secure_aggregation
+    noise = privacy.differential_privacy
+    if noise:
+        budget = f"ε {noise.epsilon:g} at δ {noise.delta:g}, clipped to {noise.clip:g}"
+        if noise.max_participations:
+            budget += f", with maxParticipations {noise.max_participations}"
+        yield "differential privacy", f"for each {noise.unit.lower()}: at most {budget}"
+
+
+def _training_settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
+    spec = job.spec
+    rounds = spec.rounds
+    parameters = ", ".join(f"{name} {value}" for name, value in spec.strategy.parameters.items())
     yield "strategy", f"{spec.strategy.name} ({parameters})" if parameters else spec.strategy.name
     yield "weighting", "by spec.strategy.weights" if spec.strategy.weights else spec.strategy.weighting or BY_CLASS
     if spec.compression.updates != "None":
@@ -132,19 +156,6 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     yield "partial updates", rounds.partial_updates or BY_CLASS
     every = spec.evaluation.every_rounds
     yield "evaluation", "never" if not every else "every round" if every == 1 else f"every {every} rounds"
-    privacy = spec.privacy
-    yield (
-        "released from",
-        f"{privacy.min_cohort} {'devices' if spec.pool else 'silos'} and {privacy.min_examples} examples",
-    )
-    if privacy.secure_aggregation:
-        yield "secure aggregation", privacy.secure_aggregation
-    noise = privacy.differential_privacy
-    if noise:
-        budget = f"ε {noise.epsilon:g} at δ {noise.delta:g}, clipped to {noise.clip:g}"
-        if noise.max_participations:
-            budget += f", with maxParticipations {noise.max_participations}"
-        yield "differential privacy", f"for each {noise.unit.lower()}: at most {budget}"
 
 
 def simulated(plan: SimulationPlan) -> Iterator[tuple[str, str]]:
@@ -153,6 +164,8 @@ def simulated(plan: SimulationPlan) -> Iterator[tuple[str, str]]:
     yield "silos", f"{plan.population:,} virtual clients, of which {plan.evaluators:,} evaluate"
     if plan.job.spec.privacy.differential_privacy:
         yield "noise", "from the job's seed: this model is NOT private"
+    if level := plan.job.spec.privacy.secure_aggregation:
+        yield report_page.SECURE_AGGREGATION, f"{level}, simulated without masks"
     if not plan.silos:
         yield "datasets", plan.dataset
     if plan.typical_seconds:

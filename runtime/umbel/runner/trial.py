@@ -33,6 +33,7 @@ from umbel.runner.alone.training import AloneTraining, Evaluation, FailedWhenSto
 from umbel.runner.preparation import prepared
 from umbel.sdk.api import Client
 from umbel.simulation.settings import SimulationPlan, prepare
+from umbel.tensors.placeholder import is_placeholder
 
 FOLLOW_SECONDS = 0.1
 MAX_STATE_GB = 10**5  # a simulation limits the states of its many clients; a trial has one, and the silo's ceilings
@@ -48,7 +49,7 @@ def plan_alone(request: TrialRequest, table: Mapping[str, object]) -> Simulation
         settings |= {"data": {silo.dataset: request.data}, "tables": {silo.dataset: table} if table else {}}
     plan = prepare(job, {}, settings)
     spec = plan.job.spec
-    if silo.role == "Evaluate":
+    if silo.role == "Evaluate" and not spec.only_evaluates:
         say("in the job this silo only evaluates; in the trial it trains as well")
     if spec.privacy.differential_privacy is not None:
         say("the trial trains without the job's differential privacy, since nothing leaves the silo")
@@ -91,7 +92,7 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
         if at_start is not None and request.needs_digest and (why := at_start.result().none_because):
             raise CliError(f"--share: {why}, so no data digest could show that a job has these rows; omit the option")
         training = train_alone(app, plan, state) if request.train else _try_first_round(app, plan, state)
-    if at_start is not None:
+    if at_start is not None and not is_placeholder(tensor.name for tensor in training.baseline.layout.tensors):
         say(trial_messages.FACTS + _keep(request, training, at_start.result()).text)
     return training.evaluations
 

@@ -206,6 +206,8 @@ def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
     After the loop, call it once after a closing round, as for a test set. There, a new value that cannot be published
     gives NaN and a notice.
 
+    In an evaluation job, this may be the script's only call. The script then loads the models under test itself.
+
     Args:
         examples: The number of held-out examples.
         metrics: Means over them, or results of `umbel.metrics`. Each name is ``loss`` or one of ``spec.metrics``.
@@ -214,4 +216,9 @@ def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
         >>> umbel.script.report(40, loss=0.25)  # outside a job
         {'loss': 0.25}
     """
+    global _run
+    if _run is not None and _run.may_only_report():
+        from umbel.script.report_only_run import ReportOnlyRun
+
+        _run = ReportOnlyRun(_run.hand_over())
     return metrics if _run is None else _run.report(examples, metrics)

@@ -46,6 +46,9 @@ class EvaluatingRun(LoopRun):
             if client.task.kind == "finish":
                 self._model.load()
 
+    def may_only_report(self) -> bool:
+        return not self.started
+
     def _decline_unless_reported(self) -> None:
         if self._epoch is not Epoch.REPORTED:
             self._client.answer(Nothing())

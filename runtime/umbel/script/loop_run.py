@@ -160,6 +160,9 @@ class LoopRun(ScriptRun):
         is_second_call = self._stage is Stage.IN_LOOP and self._epoch is not Epoch.TRAINING
         return self._stage is Stage.AFTER_LOOP or (is_second_call and bool(self.closes_by))
 
+    def may_only_report(self) -> bool:
+        return self._client.reads_sample and not self.started  # the server then checks that the job only evaluates
+
     def hand_over(self) -> ClientLink:
         if self.started:
             raise ScriptError("`attach` is called after the training has begun; a script has one loop or one trainer")

@@ -114,6 +114,7 @@ class LoopReached(NamedTuple):
     has_trainer: bool = False
     settings: str = ""
     imported: Sequence[str] = ()
+    reported: Validated | None = None  # by a script that has no loop and calls only `report`
 
 
 class TopReached(NamedTuple):

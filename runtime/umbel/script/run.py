@@ -229,7 +229,13 @@ class ScriptRun(ABC):
 
     # ---- the start and the end
 
-    def _start(self, weights: Weights, examples: int, *, has_trainer: bool = False) -> None:
+    def may_only_report(self) -> bool:
+        """Whether a `report` at this point would be that of a script without a loop."""
+        return False
+
+    def _start(
+        self, weights: Weights, examples: int, *, has_trainer: bool = False, reported: Validated | None = None
+    ) -> None:
         """Describes the model to the client, and waits for the first task of the job."""
         client = self._client
         self.started = True
@@ -239,7 +245,18 @@ class ScriptRun(ABC):
         place = place_in(traceback.extract_stack())
         imported = list_imported_files() if client.reads_sample else ()  # only the server's record has them
         settings = read_settings(weights.model)
-        client.answer(LoopReached(examples, description, place, digests, has_trainer, settings, imported))
+        client.answer(
+            LoopReached(
+                examples,
+                description,
+                place,
+                frozen=digests,
+                has_trainer=has_trainer,
+                settings=settings,
+                imported=imported,
+                reported=reported,
+            )
+        )
         if client.task.use_model:
             client.task.use_model(weights)
             client.answer(Nothing())

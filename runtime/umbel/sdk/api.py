@@ -13,7 +13,7 @@ These names are released, and every client imports this module. So it stays comp
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import ABC
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -173,10 +173,11 @@ class Evaluation:
     metrics: Mapping[str, float]
 
 
-class Client(ABC):
+class Client(ABC):  # noqa: B024  (the loader checks which methods a subclass has)
     """The base class for a silo's training code. Subclass it if no ``federate`` function fits your framework.
 
-    A subclass needs `num_examples` and `fit`. Name an instance as ``module:object`` in ``spec.app.client``.
+    A subclass needs `num_examples` and `fit`. Name an instance as ``module:object`` in ``spec.app.client``. For an
+    evaluation job, `evaluate` alone is enough: it then gets no parameters, and loads the models under test itself.
 
     All calls come from one thread of one process, one after the other. A method may change the parameters that it gets
     until it returns. If it raises, the traceback stays in the silo's log, and the server only learns that the silo
@@ -221,7 +222,6 @@ class Client(ABC):
         """
         raise Unsupported("this client has no `initial`; write one, or set spec.model.initial to a checkpoint")
 
-    @abstractmethod
     def num_examples(self, ctx: Context) -> int:
         """Returns the number of this silo's training examples, at least 1. It is the silo's weight in the average.
 
@@ -231,8 +231,8 @@ class Client(ABC):
         Args:
             ctx: The job, the round and the silo.
         """
+        raise Unsupported("this client has no `num_examples`; write one that returns the silo's number of examples")
 
-    @abstractmethod
     def fit(self, parameters: dict[str, Array], ctx: Context) -> Update:
         """Trains the model on this silo's data.
 
@@ -242,6 +242,7 @@ class Client(ABC):
             parameters: The model to start from, as arrays by name.
             ctx: The job, the round and the silo.
         """
+        raise Unsupported("this client has no `fit`; write one, or give every silo role: Evaluate")
 
     def evaluate(self, parameters: dict[str, Array], ctx: Context) -> Evaluation:
         """Measures a model on this silo's held-out examples.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from umbel.privacy import counts
-from umbel.sdk.pooled import Floats, Pooled
+from umbel.sdk.metric_kinds.base import Floats
+from umbel.sdk.pooled import Pooled
 
 
 class BoundedCounts(Pooled):

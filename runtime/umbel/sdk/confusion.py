@@ -14,7 +14,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.errors import UmbelError
-from umbel.sdk.pooled import CLASSES, Floats, totals_by_class
+from umbel.sdk.metric_kinds.base import Floats
+from umbel.sdk.metric_kinds.layouts import CLASSES
+from umbel.sdk.metric_kinds.ratios import totals_by_class
 from umbel.tensors.layout import Array
 
 BLOCK = 2**16  # voxels

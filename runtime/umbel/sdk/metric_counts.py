@@ -11,16 +11,25 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.errors import UmbelError
-from umbel.sdk import confusion, pooled
+from umbel.sdk import confusion
 from umbel.sdk.arrays import as_array
-from umbel.sdk.pooled import CLASSES, Floats, Pooled
+from umbel.sdk.delong import estimate_auc
+from umbel.sdk.metric_kinds import curves
+from umbel.sdk.metric_kinds.base import Floats
+from umbel.sdk.metric_kinds.histogram import bins_of
+from umbel.sdk.metric_kinds.layouts import CLASSES
+from umbel.sdk.metric_kinds.numbers import StratifiedAuc
+from umbel.sdk.metric_kinds.ratios import ClassRatio
+from umbel.sdk.metric_kinds.registry import find_kind
+from umbel.sdk.pooled import MEAN, Pooled
 from umbel.tensors.layout import Array
 
 Label = int | Literal["macro", "foreground"] | None
 CurveLabel = int | Literal["macro", "weighted"] | None
 
 SCAN_AXES = 4  # cases, and three of space
-NOT_FINITE = "there are no values, or one is not finite"
+NOT_FINITE = "a value is not finite; leave such examples out"
+MULTI_LABEL_METRICS = (*curves.MEASURES, "precision", "recall", "f1")
 
 
 class NotFinite(UmbelError, ValueError):
@@ -35,22 +44,26 @@ def input_error(name: str, text: str) -> ValueError:
     return ValueError(f"umbel.metrics.{name}: {text}")
 
 
+def _suggest_multilabel(name: str) -> str:
+    return "; for the mean over labels that each have a column, give multilabel=True" * (name in MULTI_LABEL_METRICS)
+
+
 def require_one_column(name: str, labels: Any) -> None:
     """For a column of each label or target, scikit-learn averages over the columns. That is not the value of all cells
     together."""
     if np.squeeze(as_array(labels)).ndim == 2:
         remedy = "make one metric of each, or call .ravel() to measure all cells together"
-        raise input_error(name, f"the labels or targets have several columns; {remedy}")
+        raise input_error(name, f"the labels or targets have several columns; {remedy}{_suggest_multilabel(name)}")
 
 
 def _not_one_hot(name: str, labels: Any) -> None:
     array = as_array(labels)
-    for axis in (1, -1) if array.ndim > 1 else ():
+    for axis in (1, -1) if array.ndim > 1 and array.size else ():
         # The total is compared first, because that needs no memory.
         possible = array.shape[axis] > 1 and np.count_nonzero(array) * array.shape[axis] == array.size
         if possible and (np.count_nonzero(array, axis) == 1).all() and array.max() == 1:
             remedy = f"give classes, as by .argmax({axis}), or the channel of one class"
-            raise input_error(name, f"the labels are one-hot; {remedy}")
+            raise input_error(name, f"the labels are one-hot; {remedy}{_suggest_multilabel(name)}")
 
 
 def as_numbers(name: str, values: Any) -> Array:
@@ -66,15 +79,13 @@ def _same_shape(name: str, labels: Any, outputs: Any) -> tuple[Array, Array]:
     one, other = (np.squeeze(as_numbers(name, array)) for array in (labels, outputs))
     if one.shape != other.shape:
         remedy = "give one value for each label, such as scores[:, 1] or scores.argmax(1)"
-        remedy += ', or label="macro" for a column of each class' if name in pooled.CURVES else ""
+        remedy += ', or label="macro" for a column of each class' if name in curves.MEASURES else ""
         raise input_error(name, f"the shapes are {one.shape} and {other.shape}; {remedy}")
-    if not one.size:
-        raise input_error(name, NOT_FINITE)
     return one, other
 
 
 def flat_pair(name: str, labels: Any, outputs: Any) -> tuple[Floats, Floats]:
-    one, other = (array.astype(np.float64).ravel() for array in _same_shape(name, labels, outputs))
+    one, other = (array.astype(np.float64, copy=False).ravel() for array in _same_shape(name, labels, outputs))
     if not (np.isfinite(one).all() and np.isfinite(other).all()):
         raise _not_finite(name)
     return one, other
@@ -85,20 +96,51 @@ def _no_classes(name: str, count: int, remedy: str) -> ValueError:
 
 
 def _classes(name: str, values: Floats, count: int, remedy: str) -> NDArray[np.int64]:
-    if values.min() < 0 or values.max() >= count or (values % 1).any():
+    if values.min(initial=0) < 0 or values.max(initial=0) >= count or (np.floor(values) != values).any():
         raise _no_classes(name, count, remedy)
     return values.astype(np.int64)
 
 
-def _counted(keys: NDArray[np.int64]) -> dict[int, float]:
-    return dict(zip(*(array.tolist() for array in np.unique(keys, return_counts=True)), strict=True))
+def _count_keys(kind: str, keys: NDArray[np.int64]) -> Pooled:
+    """Returns the metric whose cells say how often each key occurs."""
+    if not keys.size:
+        return Pooled.empty(kind)
+    distinct, counts = np.unique(keys.astype(np.int32), return_counts=True)
+    return Pooled.of(kind, dict(zip(distinct.tolist(), counts.tolist(), strict=True)))
 
 
-def by_class(name: str, labels: Any, predictions: Any, label: Label) -> Pooled:
+def mean(values: Any, counts: Any) -> Pooled:
+    numbers, sizes = (as_numbers("mean", given).astype(np.float64) for given in (values, counts))
+    if sizes.shape not in ((), numbers.shape) or not np.isfinite(sizes).all() or (sizes < 0).any() or (sizes % 1).any():
+        raise input_error("mean", "counts has to be an integer, 0 or more, or one such integer for each value")
+    are_single = (sizes == 1).all()
+    numbers = np.atleast_1d(numbers)
+    sizes = np.where(np.isnan(numbers), 0, sizes)
+    if not sizes.any():
+        return Pooled.empty(MEAN)
+    finite = np.isfinite(numbers)
+    with np.errstate(over="ignore", invalid="ignore"):
+        total = numbers[finite] @ sizes[finite]
+        deviations = float(np.square(numbers[finite] - total / sizes.sum()).sum()) if are_single else None
+    if not np.isfinite(total):
+        raise input_error("mean", "the sum of the values is too large for a float; scale them down")
+    cells = (sizes.sum(), total, sizes[numbers == np.inf].sum(), sizes[numbers == -np.inf].sum())
+    metric = Pooled.of(MEAN, dict(enumerate(map(float, cells))), deviations=deviations)
+    metric.rows = int(sizes.reshape(len(sizes), -1).any(axis=1).sum())
+    return metric
+
+
+def by_class(name: str, labels: Any, predictions: Any, label: Label, *, multilabel: bool = False) -> Pooled:
+    if multilabel:
+        kind, truth, predicted = _read_multilabel(name, labels, predictions, label)
+        predicted_classes = _classes(name, predicted, 2, "turn scores into predictions, as by probabilities > 0.5")
+        return _count_keys(kind, 4 * np.arange(truth.shape[1]) + 2 * truth + predicted_classes)
     kind = f"{name}:{1 if label is None else label}"
-    if not pooled.BY_CLASS.fullmatch(kind):
+    if not isinstance(find_kind(kind), ClassRatio):
         raise input_error(name, f'label is {label!r}; give a class as an integer, "macro" or "foreground"')
     labels = as_numbers(name, labels)
+    if not (labels.size or as_numbers(name, predictions).size):
+        return Pooled.empty(kind)
     count = 2 if label is None else CLASSES
     try:
         cells = confusion.count_pairs(*_same_shape(name, labels, predictions), count)
@@ -143,6 +185,8 @@ def by_case(
 def _cases(name: str, labels: Any, predictions: Any, classes: int) -> tuple[Array, Array]:
     one = as_numbers(name, labels)
     other = as_numbers(name, predictions)
+    if one.shape[:1] == other.shape[:1] == (0,):
+        return one, other
     has_channels = all(array.ndim > 2 and array.size and array.shape[1] in (1, classes) for array in (one, other))
     if not has_channels or (len(one), one.shape[2:]) != (len(other), other.shape[2:]):
         wanted = f"both need the axes (cases, channels, ...), with 1 or num_classes={classes} channels"
@@ -151,39 +195,95 @@ def _cases(name: str, labels: Any, predictions: Any, classes: int) -> tuple[Arra
     return one, other
 
 
-def curve(name: str, labels: Any, scores: Any) -> Pooled:
+def _read_multilabel(
+    name: str, labels: Any, outputs: Any, label: Label | CurveLabel
+) -> tuple[str, NDArray[np.int64], Floats]:
+    """Returns the metric's kind, and the labels and outputs with a column for each label."""
+    if label not in (None, "macro"):
+        remedy = "for a single label, give its columns, such as labels[:, 0], without multilabel"
+        raise input_error(name, f"multilabel=True gives the macro average, but label is {label!r}; {remedy}")
+    truth, values = (as_numbers(name, array).astype(np.float64, copy=False) for array in (labels, outputs))
+    if truth.shape == values.shape == (0,):
+        truth = values = np.zeros((0, 1))
+    if truth.ndim != 2 or truth.shape != values.shape:
+        remedy = "with multilabel=True, give both a row for each example and a column for each label"
+        raise input_error(name, f"the shapes are {truth.shape} and {values.shape}; {remedy}")
+    kind = f"{name}:labels:{truth.shape[1]}"
+    if find_kind(kind) is None:
+        limit = curves.MAX_COLUMNS if name in curves.MEASURES else 9999
+        raise input_error(name, f"there are {truth.shape[1]} labels; give from 1 to {limit} columns")
+    if not (np.isfinite(truth).all() and np.isfinite(values).all()):
+        raise _not_finite(name)
+    return kind, _classes(name, truth, 2, "turn uncertain or soft labels into 0 or 1"), values
+
+
+def area(name: str, labels: Any, scores: Any, label: CurveLabel, *, multilabel: bool) -> Pooled:
+    if not multilabel:
+        return _curve(name, labels, scores) if label is None else _one_vs_rest(name, labels, scores, label)
+    kind, truth, scores = _read_multilabel(name, labels, scores, label)
+    columns = truth.shape[1]
+    bins = bins_of(scores) // curves.MultiLabelCurve.BIN_WIDTH
+    return _count_keys(kind, (2 * bins + truth) * columns + np.arange(columns))
+
+
+def _read_binary(name: str, labels: Any, scores: Any) -> tuple[NDArray[np.int64], Floats]:
     flat, scores = flat_pair(name, labels, scores)
     require_one_column(name, labels)
     _not_one_hot(name, labels)
-    labels = _classes(name, flat, 2, "for one class against the rest, give labels == CLASS")
-    return Pooled.of(name, _counted(2 * pooled.bins_of(scores) + labels))
+    return _classes(name, flat, 2, "for one class against the rest, give labels == CLASS"), scores
 
 
-def one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Pooled:
+def _curve(name: str, labels: Any, scores: Any) -> Pooled:
+    labels, scores = _read_binary(name, labels, scores)
+    return _count_keys(name, 2 * bins_of(scores) + labels)
+
+
+def stratified_auc(labels: Any, scores: Any, minus: Any) -> Pooled:
+    name = "stratified_auc"
+    kind = name if minus is None else f"{name}:difference"
+    truth, scores = _read_binary(name, labels, scores)
+    if minus is not None:
+        _, minus = flat_pair(name, labels, minus)
+    positives = int(truth.sum())
+    negatives = len(truth) - positives
+    if min(positives, negatives) < 2:
+        return Pooled.empty(kind)
+    value, variance = estimate_auc(truth == 1, scores, minus)
+    cells = StratifiedAuc.make_cells(positives=positives, negatives=negatives, value=value, variance=variance)
+    return Pooled.of(kind, cells, value=value)
+
+
+def _one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Pooled:
     labels, scores = (as_numbers(name, array).astype(np.float64) for array in (labels, scores))
+    if not (labels.size or scores.size):
+        return Pooled.empty(name)
     if scores.ndim != 2 or labels.shape not in ((len(scores),), (len(scores), 1)) or scores.shape[1] < 2:
         remedy = "with label=, give one class and one row of probabilities for each example"
-        raise input_error(name, f"the shapes are {labels.shape} and {scores.shape}; {remedy}")
-    if not (labels.size and np.isfinite(labels).all() and np.isfinite(scores).all()):
-        raise _not_finite(name) if labels.size else input_error(name, NOT_FINITE)
+        raise input_error(
+            name, f"the shapes are {labels.shape} and {scores.shape}; {remedy}{_suggest_multilabel(name)}"
+        )
+    if not (np.isfinite(labels).all() and np.isfinite(scores).all()):
+        raise _not_finite(name)
     count = scores.shape[1]
     labels = _classes(name, labels.ravel(), count, "give a column of probabilities for each class")
     if isinstance(label, int | np.integer) and 0 <= label < count:
-        return curve(name, labels == label, scores[:, label])
+        return _curve(name, labels == label, scores[:, label])
     if label not in ("macro", "weighted"):
         raise input_error(name, f'label is {label!r}; give a class from 0 to {count - 1}, "macro" or "weighted"')
     kind = f"{name}:{label}:{count}"
-    if not pooled.classes_of(kind):
+    if count > curves.MAX_COLUMNS:
         raise input_error(
             name, f"there are {count} classes, and 100 is the limit; measure single ones, with label=CLASS"
         )
     if scores.min() < 0 or scores.max() > 1 or abs(scores.sum(axis=1) - 1).max() > 0.02:  # allows for bfloat16
         raise input_error(name, "each row of scores has to be probabilities whose sum is 1; apply softmax to logits")
     positive = labels[:, None] == np.arange(count)
-    return Pooled.of(kind, _counted((2 * pooled.bins_of(scores) + positive) * count + np.arange(count)))
+    return _count_keys(kind, (2 * bins_of(scores) + positive) * count + np.arange(count))
 
 
 def squared_errors(name: str, targets: Floats, predictions: Floats) -> Pooled:
+    if not targets.size:
+        return Pooled.empty(name)
     center = targets[0] + (targets - targets[0]).mean()  # exact for a constant target
     cells = (len(targets), np.square(targets - predictions).sum(), center, np.square(targets - center).sum())
     return Pooled.of(name, dict(enumerate(map(float, cells))))

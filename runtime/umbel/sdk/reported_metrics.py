@@ -16,10 +16,13 @@ from itertools import accumulate
 from typing import Any, NamedTuple
 
 from umbel.errors import UmbelError
-from umbel.sdk.pooled import MEAN, Pooled
+from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
 
 EXACT = 2**53  # integers below it are the same as floats
 MOST_CELLS = 300_000  # of one evaluation: a cell takes up to 12 bytes of a request, which may have 4 MiB
+# A masked subgroup also sends its empty cells. So many of them count as one cell, which allows about 75 MB in all.
+EMPTY_CELLS = 32
 PREFIXES = {  # that frameworks put before the names of metrics, by the client's method
     "fit": ("train_", "train/"),
     "evaluate": tuple(f"{word}{joint}" for word in ("eval", "val", "valid", "validation", "test") for joint in "_/"),
@@ -171,9 +174,9 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
         )
     sent = {name: value for name, value in found.items() if _is_sent(name, value, ranges)}
     for name in _too_large(sent):
-        del sent[name]
+        sent[name] = Pooled.empty(TOO_LARGE)
         text = f"metric {name} does not count, because the pooled metrics have more than {MOST_CELLS:,} counts together"
-        remarks.append(Remark(f"{name} too large", f"{text}; round the scores, or measure fewer classes"))
+        remarks.append(Remark(f"{name} too large", f"{text}; round the scores, or measure fewer classes or subgroups"))
     return sent, remarks
 
 
@@ -186,9 +189,19 @@ def _of_pooled(name: str, value: Pooled) -> Iterator[Remark]:
         yield Remark(f"{name} not finite", f"{text}; replace such values with a penalty, or with NaN to leave them out")
 
 
+def _count_cells(metric: Pooled) -> int:
+    """Returns a metric's share of `MOST_CELLS`. It is the same without masks, so that the same results come out."""
+    count = len(metric.cells)
+    for levels in metric.subgroups.values():
+        layout = get_layout(metric.kind)
+        masked = layout.count_cells(layout.choose_size(metric.cells))
+        count += sum(max(len(part.cells), masked // EMPTY_CELLS) for part in levels.values())
+    return count
+
+
 def _too_large(metrics: Mapping[str, float]) -> list[str]:
     """Returns the pooled metrics that do not fit into the request beside the smaller ones."""
-    sizes = sorted((len(value.cells), name) for name, value in metrics.items() if isinstance(value, Pooled))
+    sizes = sorted((_count_cells(value), name) for name, value in metrics.items() if isinstance(value, Pooled))
     totals = accumulate(size for size, _ in sizes)
     return [name for (_, name), total in zip(sizes, totals, strict=True) if total > MOST_CELLS]
 

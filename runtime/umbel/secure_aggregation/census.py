@@ -4,9 +4,9 @@ The layout of that sum depends on these facts, and they depend on the rows: a si
 for such patients. So they are summed under masks too. Every silo adds up the masked entries itself, which keeps the
 server from claiming that enough silos have a metric when only one has it.
 
-A metric's kind is one of `umbel.sdk.pooled`, such as "f1:macro", or "" for a plain mean. Its size bounds the classes of
-its confusion matrix, or the keys of its histogram of scores. For each metric an entry has these words, all zero if the
-silo lacks the metric:
+A metric's kind is one of `umbel.sdk.metric_kinds`, such as "f1:macro", or "" for a plain mean. Its size bounds the
+classes of its confusion matrix, or the keys of its histogram of scores. For each metric an entry has these words, all
+zero if the silo lacks the metric:
 
     1                  the sum is the number of silos
     the kind's text    in pieces of 7 bytes, so that their sums do not overflow
@@ -17,7 +17,8 @@ Say that three silos have "f1:macro" with the sizes 16, 32 and 64. Their words f
 (r, 0, 0) and (s, t, 0). Two words of the sum are not zero, so the largest size is 16 × 2². Since r, s and t are random,
 the sum does not show how many silos have which size.
 
-A gain of spec.results.compareWith is counted like a plain mean.
+A gain of spec.results.compareWith is counted like a plain mean. For a metric that exceeds a size limit, the first word
+is `TOO_LARGE_WORD` and the others are zero. Earlier releases withhold such a metric too, as one of different kinds.
 """
 
 from __future__ import annotations
@@ -31,16 +32,14 @@ import numpy as np
 
 from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.release import Reducer
-from umbel.sdk import pooled
+from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.pooled import TOO_LARGE
 from umbel.wire import umbel_pb2 as pb
 
-# Sizes are rounded up to powers of two, so that they tell little about a silo's rows.
-MIN_CLASSES = 16
-MIN_KEYS = 2**15
-MAX_KEYS = 2**17
+TOO_LARGE_WORD = 2**32
 KIND_PIECES = 5
 PIECE_BYTES = 7
-DOUBLINGS = 6  # from MIN_CLASSES to pooled.CLASSES
+DOUBLINGS = 6  # from the smallest confusion matrix to the largest
 WORDS_PER_METRIC = 1 + KIND_PIECES + 1 + DOUBLINGS
 
 
@@ -59,39 +58,16 @@ def describe_metrics(metrics: Reducer) -> list[pb.MetricShape]:
     shapes = []
     for name, total in sorted(metrics.sums.items()):
         for kind in total.kinds:
-            shapes.append(pb.MetricShape(name=name, kind=kind, size=_compute_size(kind, total.cells)))
+            shapes.append(pb.MetricShape(name=name, kind=kind, size=get_layout(kind).choose_size(total.cells)))
+    shapes += [pb.MetricShape(name=name, kind=TOO_LARGE) for name in sorted(metrics.unusable)]
     return shapes + [pb.MetricShape(name=name) for name in sorted(metrics.gains)]
 
 
-def _min_size(kind: str) -> int:
-    if kind in pooled.CURVES:
-        return MIN_KEYS
-    if pooled.BY_CLASS.fullmatch(kind):
-        return MIN_CLASSES
-    # One-vs-rest curves have a fixed size. Means and errors have no classes, and so the size 0.
-    return pooled.classes_of(kind) * pooled.PROBABILITY_KEYS
-
-
-def _compute_size(kind: str, cells: Mapping[int, int]) -> int:
-    """Returns the first of the allowed sizes that has room for these cells."""
-    if kind in pooled.CURVES:
-        largest_key = max(map(abs, cells))
-        return max(MIN_KEYS, 1 << largest_key.bit_length())
-    if pooled.BY_CLASS.fullmatch(kind):
-        # A key is label × CLASSES + prediction.
-        largest_class = max(max(divmod(key, pooled.CLASSES)) for key in cells)
-        return max(MIN_CLASSES, 1 << largest_class.bit_length())
-    return _min_size(kind)
-
-
 def _is_valid_shape(kind: str, size: int) -> bool:
-    if pooled.classes_of(kind):
-        return size == _min_size(kind)
-    if kind in pooled.CURVES:
-        return 0 < size <= MAX_KEYS
-    if pooled.BY_CLASS.fullmatch(kind):
-        return 0 < size <= pooled.CLASSES
-    return kind in ("", *pooled.FOUR_NUMBERS) and not size
+    try:
+        return get_layout(kind).allows(size)
+    except ValueError:
+        return False
 
 
 def _encode_kind(kind: str) -> list[int]:
@@ -103,7 +79,7 @@ def _encode_kind(kind: str) -> list[int]:
 
 
 def _encode_size(shape: pb.MetricShape) -> list[int]:
-    bounds = [_min_size(shape.kind) << doublings for doublings in range(DOUBLINGS)]
+    bounds = [get_layout(shape.kind).min_size << doublings for doublings in range(DOUBLINGS)]
     return [secrets.randbits(64) * (shape.size > bound) for bound in bounds]
 
 
@@ -111,7 +87,10 @@ def encode_entry(shapes: Iterable[pb.MetricShape], names: Sequence[str]) -> Word
     """Returns a silo's entry, without masks. ``names``: the job's metrics."""
     rows = {name: [0] * WORDS_PER_METRIC for name in sorted(names)}
     for shape in shapes:
-        rows[shape.name] = _encode_kind(shape.kind) + _encode_size(shape)
+        if shape.kind == TOO_LARGE:
+            rows[shape.name][0] = TOO_LARGE_WORD
+        else:
+            rows[shape.name] = _encode_kind(shape.kind) + _encode_size(shape)
     return np.array(list(rows.values()), np.uint64).ravel()
 
 
@@ -119,9 +98,15 @@ def entry_bytes(names: Collection[str]) -> int:
     return 8 * WORDS_PER_METRIC * len(names)
 
 
+def add_entries(entries: Collection[bytes]) -> Words:
+    """Adds the masked entries of all silos, so that the masks cancel."""
+    total: Words = np.sum([np.frombuffer(entry, np.uint64) for entry in entries], axis=0, dtype=np.uint64)
+    return total
+
+
 def tally_entries(entries: Collection[bytes], names: Sequence[str]) -> dict[str, Tally]:
-    """Adds the masked entries of all silos, so that the masks cancel. Returns the metrics that any of them has."""
-    total = np.sum([np.frombuffer(entry, np.uint64) for entry in entries], axis=0, dtype=np.uint64)
+    """Returns the census of each metric that any silo has."""
+    total = add_entries(entries)[: len(names) * WORDS_PER_METRIC]
     rows = zip(sorted(names), total.reshape(len(names), WORDS_PER_METRIC).tolist(), strict=True)
     return {name: _decode_tally(row, len(entries)) for name, row in rows if any(row)}
 
@@ -129,13 +114,18 @@ def tally_entries(entries: Collection[bytes], names: Sequence[str]) -> dict[str,
 def _decode_tally(row: list[int], max_silos: int) -> Tally:
     """Reads the summed words of one metric."""
     silos = row[0]
+    if 0 < silos // TOO_LARGE_WORD <= max_silos:
+        return Tally(0, TOO_LARGE)
     if not 0 < silos <= max_silos:
         return Tally(0, None)
     # If all have the same kind, each word of the text is ``silos`` times that of one silo.
     text = b"".join((piece // silos).to_bytes(8, "little")[:PIECE_BYTES] for piece in row[1 : 1 + KIND_PIECES])
     kind = text.rstrip(b"\0").decode("ascii", "replace")
     doublings = sum(word != 0 for word in row[-DOUBLINGS:])
-    size = _min_size(kind) << doublings
+    try:
+        size = get_layout(kind).min_size << doublings
+    except ValueError:
+        return Tally(silos, None)
     # The texts "f1:0" and "f1:2" add up to twice "f1:1", but their hashes do not.
     all_agree = row[:-DOUBLINGS] == [silos * word % 2**64 for word in _encode_kind(kind)]
     return Tally(silos, kind, size) if all_agree and _is_valid_shape(kind, size) else Tally(silos, None)

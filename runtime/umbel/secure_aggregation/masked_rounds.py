@@ -64,7 +64,7 @@ class MaskedRounds:
 
     def act(self, action: do.Action) -> None:
         match action:
-            case do.OpenRound():
+            case do.OpenRound() if not self._job.spec.only_evaluates:  # whose only attempt lets its scripts end
                 self._pending_open = action
                 self._update_sum = None
                 self._reported_dropouts = set()

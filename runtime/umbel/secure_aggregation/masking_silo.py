@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+import numpy as np
 from google.protobuf.message import DecodeError
 
 from umbel.aggregation.fixed_point import Words
@@ -25,6 +26,7 @@ from umbel.manifest.traits import Trait
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.secure_aggregation import census, masks, server_parameters
 from umbel.secure_aggregation.carries import LongNumbers
+from umbel.secure_aggregation.evaluation_census import EvaluationCensus
 from umbel.secure_aggregation.identity import Identity, Objection
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.silo_sum import SiloSum
@@ -109,6 +111,7 @@ class MaskingSilo:
         self.sums: dict[int, OpenSum] = {}
         self.pending_metrics: dict[int, PendingMetrics] = {}
         self._uid = job_uid
+        self._evaluation_census = EvaluationCensus(terms)
         self._load_identity = load_identity
         self._journal = journal
         self._report = report
@@ -193,7 +196,7 @@ class MaskingSilo:
             if metrics is None or metrics.token != token_of(context) or metrics.subject != context.subject:
                 raise Objection("this process has not measured the metrics of this sum, as after a restart")
         open_sum.sum = SiloSum(self.silo, begin, identity)
-        earlier = self._journal.find(context)
+        earlier = self._journal.find(self._journal_context(context))
         if earlier is not None and earlier.round == context.round and not earlier.has_same_weights(context):
             raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {START_AGAIN}")
         shapes = []
@@ -204,7 +207,9 @@ class MaskingSilo:
     def _make_census_entry(self, open_sum: OpenSum) -> Words | None:
         if open_sum.metrics is None or not open_sum.context.census:
             return None
-        return census.encode_entry(census.describe_metrics(open_sum.metrics.reducer), self.terms.sent_metrics)
+        metrics = open_sum.metrics.reducer
+        entry = census.encode_entry(census.describe_metrics(metrics), self.terms.sent_metrics)
+        return np.concatenate([entry, self._evaluation_census.encode(metrics)])
 
     def _list_metrics_unmasked(self, metrics: Reducer, identity: Identity) -> list[pb.MetricShape]:
         """Returns the names, kinds and sizes that older releases need in place of a census."""
@@ -239,6 +244,8 @@ class MaskingSilo:
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
         if terms.weights is not None and (everyone or not terms.silos.keys() <= terms.weights.keys()):
             raise Objection("the terms have weights that leave a silo out, or that Everyone rules out")
+        if terms.is_masked_evaluation and not (context.kind == pb.SumContext.EVALUATION_METRICS and context.census):
+            raise Objection("an evaluation job has only a sum of evaluation metrics, which needs a census")
         if self.silo not in context.cohort or not context.cohort.keys() <= terms.silos.keys():
             raise Objection("the cohort lacks this silo, or has one that is not approved")
         if context.kind == UPDATES and not all(
@@ -257,7 +264,14 @@ class MaskingSilo:
         """Yields the masked vector in chunks, as the fields of SumSteps."""
         terms = self.terms
         entries = silo_sum.census.values() if silo_sum.context.census else None
-        layout = MetricWords(silo_sum.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
+        layout = MetricWords(
+            silo_sum.keys,
+            terms.sent_metrics,
+            terms.threshold,
+            terms.min_cohort,
+            entries,
+            evaluation=self._evaluation_census,
+        )
         open_sum.min_survivors = layout.min_survivors
         long_numbers = layout.long_numbers() if silo_sum.has_carries else []
         blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), long_numbers)
@@ -265,10 +279,21 @@ class MaskingSilo:
         for offset in range(0, len(data), CHUNK_BYTES):
             yield {"words": pb.Words(offset=offset, data=data[offset : offset + CHUNK_BYTES])}
 
+    def _journal_context(self, context: pb.SumContext) -> pb.SumContext:
+        """Returns the sum as the journal sees it.
+
+        An evaluation job's code may ignore the server's model. So all its sums count as one, whatever model or round
+        the server names. Otherwise two of them with different survivors would reveal one silo's histogram.
+        """
+        if not self.terms.is_masked_evaluation:
+            return context
+        return pb.SumContext(kind=context.kind, subject=self._uid.encode(), cohort=context.cohort)
+
     def _check_survivors(self, open_sum: OpenSum, silo_sum: SiloSum) -> JournalEntry:
         """Raises Objection if the sum of these survivors must not be unmasked. Returns its entry for the journal."""
-        entry = JournalEntry.of(open_sum.context, silo_sum.survivors, open_sum.steps)
-        earlier = self._journal.find(open_sum.context)
+        context = self._journal_context(open_sum.context)
+        entry = JournalEntry.of(context, silo_sum.survivors, open_sum.steps)
+        earlier = self._journal.find(context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
         if len(silo_sum.survivors) < open_sum.min_survivors:
@@ -281,7 +306,7 @@ class MaskingSilo:
         try:
             # A sum of answers has every silo, so it cannot be repeated with others.
             if open_sum.context.kind != ANSWERS:
-                self._journal.write(open_sum.context, self._check_survivors(open_sum, silo_sum))
+                self._journal.write(self._journal_context(open_sum.context), self._check_survivors(open_sum, silo_sum))
         except OSError as error:
             raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
 

@@ -12,6 +12,7 @@ from umbel.common.baselines import is_gain
 from umbel.job import FederatedJob
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import census
+from umbel.secure_aggregation.evaluation_census import EvaluationCensus
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.server_sum import ServerSum, SumStage
 from umbel.wire import umbel_pb2 as pb
@@ -35,7 +36,9 @@ class MetricSum(ServerSum):
         patience: float,
     ) -> None:
         super().__init__(context, send, now, patience)
-        self._names = JobTerms.of(job).sent_metrics
+        terms = JobTerms.of(job)
+        self._names = terms.sent_metrics
+        self._evaluation = EvaluationCensus(terms)
         self._min_cohort = job.spec.privacy.min_cohort
         self.tick(now)
 
@@ -54,7 +57,7 @@ class MetricSum(ServerSum):
         super().take(silo, step, now)
 
     def _receive_census_entry(self, silo: str, entry: bytes) -> None:
-        if silo in self.present and len(entry) == census.entry_bytes(self._names):
+        if silo in self.present and len(entry) == census.entry_bytes(self._names) + self._evaluation.nbytes:
             self.census[silo] = entry
         else:
             self.drop([silo])
@@ -90,7 +93,9 @@ class MetricSum(ServerSum):
         # Collecting has just begun. Only now is the census complete, and with it the length of the vectors.
         if self._layout is None:
             entries = self.census.values() if self.context.census else None
-            self._layout = MetricWords(self.keys, self._names, self.context.threshold, self._min_cohort, entries)
+            self._layout = MetricWords(
+                self.keys, self._names, self.context.threshold, self._min_cohort, entries, evaluation=self._evaluation
+            )
             self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):

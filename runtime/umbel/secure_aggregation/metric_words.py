@@ -1,7 +1,8 @@
 """Encodes a silo's metrics as 64-bit words, and decodes their sum into the `Reducer` that plain metrics would give.
 
 The vector begins with a header: the silo's examples, how many values it has dropped for each of `DROP_REASONS`, and for
-each of the job's metrics whether it was infinite. One `MetricSlot` for each metric follows.
+each of the job's metrics whether it was infinite. One `MetricSlot` for each metric follows. In an evaluation job, each
+row of subgroups then gets a slot for each of its metrics.
 
 A metric gets words only if ``minCohort`` silos would have it after the worst dropout; otherwise its sum could be the
 value of one silo. `umbel.secure_aggregation.census` finds out how many have it.
@@ -14,21 +15,25 @@ and the server then begins a new sum with those that are left.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from fractions import Fraction
 
 import numpy as np
-from numpy.typing import NDArray
 
 from umbel.aggregation import release
 from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.gains import MAX_DIFFERENCE, GainTotal
-from umbel.aggregation.release import MetricTotal, Reducer
+from umbel.aggregation.metric_total import MetricTotal
+from umbel.aggregation.release import Reducer
+from umbel.aggregation.subgroup_rows import RowPlan, plan_rows
 from umbel.common.baselines import count_needed_silos, is_gain
-from umbel.sdk import pooled
+from umbel.sdk.metric_kinds.layouts import Integers
+from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.pooled import MEAN, TOO_LARGE
 from umbel.secure_aggregation import census, exact
 from umbel.secure_aggregation.carries import LongNumbers
+from umbel.secure_aggregation.evaluation_census import EvaluationCensus
 from umbel.wire import umbel_pb2 as pb
 
 DROP_REASONS = (release.NOT_FINITE, release.UNDECLARED)
@@ -36,59 +41,66 @@ SLOT_COUNTS = 3  # members, examples and clipped values
 GAIN_COUNTS = 2  # silos and improvements; the difference and its square follow as exact numbers
 GAIN_LENGTH = GAIN_COUNTS + 2 * exact.LIMBS
 
-Integers = NDArray[np.int64]
-
 
 @dataclass(frozen=True, slots=True)
 class MetricSlot:
-    """The words of one metric: members, examples, clipped values, and then a content that depends on its kind.
+    """The words of one metric: members, examples, clipped values, and then its cells in the layout of its kind.
 
-    A plain mean has one exact number, and the kinds in `pooled.FOUR_NUMBERS` have four. Their ``size`` is 0. A curve
-    has a count for each key from −size to size − 1. A metric by class has a confusion matrix of size × size counts.
+    Attributes:
+        has_squares: Whether a mean's sum of squares follows, as one more exact number.
+        variable: If the slot holds a row of subgroups, the variable of its ``levels``.
     """
 
     name: str
     kind: str
     size: int
-
-    @property
-    def is_curve(self) -> bool:
-        return self.kind in pooled.CURVES or bool(pooled.classes_of(self.kind))
+    has_squares: bool = False
+    variable: str = ""
+    levels: Sequence[str] = ()
 
     @property
     def exact_numbers(self) -> int:
-        """How many exact numbers the content has."""
-        if self.size:
-            return 0
-        return 4 if self.kind else 1
+        return get_layout(self.kind).exact_numbers + self.has_squares
 
     @property
     def length(self) -> int:
-        if self.is_curve:
-            return SLOT_COUNTS + 2 * self.size
-        return SLOT_COUNTS + exact.LIMBS * self.exact_numbers + self.size**2
+        return SLOT_COUNTS + exact.LIMBS * self.exact_numbers + get_layout(self.kind).count_cells(self.size)
 
     def encode(self, metric: MetricTotal, out: Integers) -> None:
+        """Writes one silo's words. They stay zero if it lacks the metric, or this row."""
+        if self.levels:
+            metric = metric.merge_levels(self.variable, self.levels)
+        if not metric.members:
+            return
+        layout = get_layout(self.kind)
         out[:SLOT_COUNTS] = metric.members, metric.examples, metric.clipped
         if self.size:
-            keys = np.array(list(metric.cells))
-            out[SLOT_COUNTS + self._to_indices(keys)] = list(metric.cells.values())
-        else:
-            numbers = [Fraction(metric.cells[key]) for key in range(4)] if self.kind else [metric.total]
-            out[SLOT_COUNTS:] = [limb for number in numbers for limb in exact.to_limbs(number)]
+            out[SLOT_COUNTS + layout.to_indices(np.array(list(metric.cells)), self.size)] = list(metric.cells.values())
+            return
+        numbers = [Fraction(metric.cells[key]) for key in range(layout.exact_numbers)] if self.kind else [metric.total]
+        if self.has_squares:
+            numbers.append(metric.squares or Fraction())
+        out[SLOT_COUNTS:] = [limb for number in numbers for limb in exact.to_limbs(number)]
 
-    def decode(self, words: Integers, out: MetricTotal) -> None:
+    def decode(self, words: Integers, out: MetricTotal) -> bool:
+        """Reads the summed words into the metric's total, and returns whether data can give them."""
+        if self.levels:
+            out = out.levels.setdefault((self.variable, self.levels[0]), MetricTotal())
         out.members, out.examples, out.clipped = words[:SLOT_COUNTS].tolist()
         out.kinds = {self.kind}
         content = words[SLOT_COUNTS:]
+        limbs = content[: exact.LIMBS * self.exact_numbers].reshape(-1, exact.LIMBS)
+        numbers = [exact.from_limbs(number) for number in limbs.tolist()]
+        out.squares = numbers.pop() if self.has_squares else None
         if self.size:
             (indices,) = content.nonzero()
-            out.cells = Counter(dict(zip(self._to_keys(indices).tolist(), content[indices].tolist(), strict=True)))
+            keys = get_layout(self.kind).to_keys(indices, self.size)
+            out.cells = Counter(dict(zip(keys.tolist(), content[indices].tolist(), strict=True)))
         elif self.kind:
-            numbers = map(exact.from_limbs, content.reshape(4, -1).tolist())
             out.cells.update(dict(enumerate(numbers)))
         else:
-            out.total = exact.from_limbs(content.tolist())
+            (out.total,) = numbers
+        return out.kind is None or out.kind.is_possible(out.cells)
 
     def is_plausible(self, words: Integers, survivors: int) -> bool:
         """Whether these words can be the sum of so many honest silos."""
@@ -97,26 +109,16 @@ class MetricSlot:
             return False
         return not self.size or bool(words.min() >= 0 and words[SLOT_COUNTS:].any())
 
-    def _to_indices(self, keys: Integers) -> Integers:
-        """Returns where the cells with these keys lie in the content. Empty cells are sent too, to hide which exist."""
-        if self.is_curve:
-            return keys + self.size
-        labels, predictions = divmod(keys, pooled.CLASSES)
-        return labels * self.size + predictions
-
-    def _to_keys(self, indices: Integers) -> Integers:
-        if self.is_curve:
-            return indices - self.size
-        labels, predictions = divmod(indices, self.size)
-        return labels * pooled.CLASSES + predictions
-
 
 class MetricWords:
     """The layout of one sum of metrics. The server and each silo compute the same one from the census.
 
-    ``names``: the job's metrics and gains. ``entries``: every silo's masked entry in the census; None if the sum has
-    none, so that ``keys`` list the metrics. ``withheld``: how many metrics get no words, by reason.
-    ``min_survivors``: with fewer, a gain might rest on too few silos.
+    Args:
+        names: The job's metrics and gains.
+        entries: Every silo's masked entry in the census. It is None if the sum has none, and ``keys`` list the metrics.
+
+    Attributes:
+        min_survivors: With fewer survivors, a gain might rest on too few silos.
     """
 
     def __init__(
@@ -126,8 +128,12 @@ class MetricWords:
         threshold: int,
         min_cohort: int,
         entries: Collection[bytes] | None = None,
+        *,
+        evaluation: EvaluationCensus | None = None,
     ) -> None:
         self.withheld: Counter[str] = Counter()
+        self._unusable: dict[str, str] = {}
+        self._row_plans: dict[str, RowPlan] | None = None
         self._names = sorted(name for name in names if not is_gain(name))
         self._slots: list[MetricSlot] = []
         tallies = census.tally_unmasked_lists(keys) if entries is None else census.tally_entries(entries, names)
@@ -137,12 +143,21 @@ class MetricWords:
             if name not in tallies:
                 continue
             tally = tallies[name]
-            if tally.kind is None:
-                self.withheld[release.INCONSISTENT] += 1
+            if tally.kind is None or tally.kind == TOO_LARGE:
+                self._unusable[name] = tally.kind or release.INCONSISTENT
             elif tally.silos - max_dropouts >= min_cohort:
                 self._slots.append(MetricSlot(name, tally.kind, tally.size))
             else:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
+        if evaluation and evaluation.nbytes and entries:
+            counted = {
+                slot.name: evaluation.tally(entries, slot.name, tallies[slot.name].silos) for slot in self._slots
+            }
+            censuses = {name: tally.subgroups for name, tally in counted.items()}
+            self._row_plans = plan_rows(
+                evaluation.subgroups, censuses, min_cohort=min_cohort, max_dropouts=max_dropouts
+            )
+            self._add_squares_and_rows({name for name, tally in counted.items() if tally.has_squares}, self._row_plans)
         self._header_length = 1 + len(DROP_REASONS) + len(self._names)
         self._gains_start = self._header_length + sum(slot.length for slot in self._slots)
         needed = count_needed_silos(min_cohort)
@@ -152,6 +167,16 @@ class MetricWords:
         # Nobody knows which silos have a gain, so each dropout may be one of them.
         self.min_survivors = max((len(keys) - (counts[name] - needed) for name in self._gains), default=0)
         self.length = self._gains_start + GAIN_LENGTH * len(self._gains)
+
+    def _add_squares_and_rows(self, with_squares: Collection[str], plans: Mapping[str, RowPlan]) -> None:
+        overall = {
+            slot.name: replace(slot, has_squares=slot.kind == MEAN and slot.name in with_squares)
+            for slot in self._slots
+        }
+        self._slots = list(overall.values())
+        for variable, plan in plans.items():
+            for row in plan.rows:
+                self._slots += (replace(overall[name], variable=variable, levels=row) for name in plan.metrics)
 
     def long_numbers(self) -> list[LongNumbers]:
         runs = []
@@ -178,8 +203,7 @@ class MetricWords:
         infinite = [metrics.sums[name].infinite for name in self._names]
         words[: self._header_length] = [metrics.examples, *dropped, *infinite]
         for slot, slot_words in self._split_slots(words):
-            if metrics.sums[slot.name].members:
-                slot.encode(metrics.sums[slot.name], slot_words)
+            slot.encode(metrics.sums[slot.name], slot_words)
         for name, gain_words in self._split_gains(words):
             gain = metrics.gains.get(name, GainTotal())
             gain_words[:] = [gain.silos, gain.better, *exact.to_limbs(gain.differences), *exact.to_limbs(gain.squares)]
@@ -190,13 +214,14 @@ class MetricWords:
         words = total.view(np.int64)
         out.members = members
         (out.examples, *counts) = words[: self._header_length].tolist()
+        out.unusable = dict(self._unusable)
+        out.row_plans = self._row_plans
         out.dropped = self.withheld + Counter(dict(zip(DROP_REASONS, counts, strict=False)))
         for name, infinite in zip(self._names, counts[len(DROP_REASONS) :], strict=True):
             out.sums[name].infinite = infinite
         for slot, slot_words in self._split_slots(words):
-            if not slot.is_plausible(slot_words, members):
+            if not (slot.is_plausible(slot_words, members) and slot.decode(slot_words, out.sums[slot.name])):
                 return False
-            slot.decode(slot_words, out.sums[slot.name])
         out.gains = dict(self._rare_gains)  # only their counts are known
         for name, gain_words in self._split_gains(words):
             silos, better = gain_words[:GAIN_COUNTS].tolist()
@@ -205,4 +230,4 @@ class MetricWords:
             if not (0 <= better <= silos <= members and is_bounded):
                 return False
             out.gains[name] = GainTotal(silos, better, differences, squares)
-        return all(pooled.is_possible(kind, metric.cells) for metric in out.sums.values() for kind in metric.kinds)
+        return True

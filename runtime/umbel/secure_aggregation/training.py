@@ -12,6 +12,7 @@ from umbel.aggregation.gains import compute_gains
 from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.common.closing import disclose_under_masks
+from umbel.common.subgroups import with_missing
 from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation import server_parameters
 from umbel.secure_aggregation.identity import Objection
@@ -102,6 +103,6 @@ def _store_metrics(
     terms = silo.terms
     # The silo clips its values, since the server cannot. Noisy values are clipped only after they are pooled.
     ranges = dict.fromkeys(terms.sent_metrics, (-math.inf, math.inf)) if terms.noise else terms.ranges
-    reducer = Reducer(ranges)
+    reducer = Reducer(ranges, subgroups=with_missing(terms.subgroups))
     reducer.add(examples, metrics)
     silo.pending_metrics[kind] = PendingMetrics(token_of(task), model_digest, reducer)

@@ -24,6 +24,7 @@ from umbel.common.protocol_features import COLUMNS
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import strategies
+from umbel.manifest.fields.rounds import LOSS
 from umbel.manifest.traits import Trait
 from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.server import initial_process
@@ -367,6 +368,17 @@ def training_of(job: FederatedJob, file: LoadedModel | None = None) -> dict[str,
         "rounds": job.spec.rounds.total,
         "zeros": zeros,
         "evaluates_initial": bool(job.spec.evaluation.initial),
+        **({"evaluation_job": _describe_evaluation_job(job)} if job.spec.only_evaluates else {}),
+    }
+
+
+def _describe_evaluation_job(job: FederatedJob) -> dict[str, Any]:
+    spec = job.spec
+    return {
+        "metrics": [LOSS, *(metric.name for metric in spec.metrics)],
+        "subgroups": dict(spec.results.subgroups or {}),
+        "has_initial_file": spec.model.initial.from_ == "Checkpoint",
+        "has_output": bool(spec.model.output.uri),
     }
 
 

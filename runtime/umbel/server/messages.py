@@ -10,7 +10,7 @@ from umbel.aggregation.strategy import Strategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.common.baselines import name_initial_model
-from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, HOLDS_UPDATES
+from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EVALUATION_JOB, EXAMPLE_PRIVACY, HOLDS_UPDATES
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
@@ -34,6 +34,7 @@ REFUSALS = {  # reason -> (message, permanent)
     "ALGORITHM": ("the job's algorithm has client-side logic, which this client lacks; update it", True),
     "INITIAL_VALIDATION": ("this client cannot run a script with spec.evaluation.initial; update it", True),
     "KEEP_FILES": ("the job has spec.app.keepFiles, which this client would ignore; update it to Umbel 0.7", True),
+    "EVALUATION_JOB": ("this client lacks subgroups and masks for evaluation jobs; update it to Umbel 0.9", True),
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "
         "it and its agent, or give `umbel client` the manifest with --privacy",
@@ -85,10 +86,12 @@ def features_needed(job: FederatedJob) -> set[str]:
 
 
 def privacy_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about secure aggregation, results by silo and held updates."""
+    """Returns what Welcome says about secure aggregation, results by silo, evaluation jobs and held updates."""
     announced = list(aggregation_of(job).announced)
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
+    if job.spec.only_evaluates:
+        announced.append(EVALUATION_JOB)
     noise = noise_of(job)
     if noise and not noise.in_silos and job.spec.pool and job.spec.rounds.mode == "Buffered":
         announced.append(HOLDS_UPDATES)
@@ -132,6 +135,7 @@ def welcome(
             epoch=epoch,
             seed=job.spec.seed,
             initial_model=name_initial_model(job.spec.model.initial.uri),
+            subgroups={name: pb.Names(names=levels) for name, levels in (job.spec.results.subgroups or {}).items()},
             config_json=json.dumps(config),
             local_parameters=[*job.spec.model.local_parameters, *patterns(name for name, _ in down.frozen)],
             model_layout=layout(down),

@@ -44,7 +44,7 @@ class ReleasedRounds:
         )
 
     def pooled_rounds(self) -> list[dict[str, Any]]:
-        """Returns the records for the status, which the operator and trackers read: without results by silo."""
+        """Returns the records for the status, which the operator and trackers read: without silos or subgroups."""
         return [without_silos(record) for record in self.rounds]
 
     def to_json(self) -> dict[str, Any]:
@@ -64,4 +64,4 @@ class ReleasedRounds:
 
 
 def without_silos(record: Mapping[str, Any]) -> dict[str, Any]:
-    return {key: value for key, value in record.items() if key != "bySilo"}
+    return {key: value for key, value in record.items() if key not in ("bySilo", "subgroups")}

@@ -53,7 +53,8 @@ class Baseline(ABC):
         numbers = panel_of(plan.population, plan.evaluators, plan.evaluator_seed)
         names = [plan.name(number) for number in numbers]
         counts = Census(clients, complain).examples(names)
-        test_silos = plan.job.spec.test_silos  # which neither train, nor count in the pooled metrics
+        # Beside training silos, test silos do not count in the pooled metrics.
+        test_silos = () if plan.job.spec.only_evaluates else plan.job.spec.test_silos
         self.panel = [name for name, count in zip(names, counts, strict=True) if count and name not in test_silos]
         self.measured: dict[str, Mapping[str, float]] = {}
         self.extremes: dict[str, MetricExtremes] = {}  # of each client, over the rounds that this process has trained
@@ -70,7 +71,7 @@ class Baseline(ABC):
     def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
         total = self.plan.job.spec.rounds.total
         every = self.plan.job.spec.evaluation.every_rounds
-        if self.plan.job.spec.evaluation.initial and self.version == 0:
+        if (self.plan.job.spec.evaluation.initial or self.plan.job.spec.only_evaluates) and self.version == 0:
             record = RoundRecord(0, 0, self.now, outcome="Committed", is_initial=True)
             self._evaluate(record)
             self._validated.clear()  # it must not stand in for a later validation that a script leaves out

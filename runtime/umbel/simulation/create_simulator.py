@@ -16,6 +16,7 @@ from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client, Unsupported
+from umbel.sdk.metric_rules import MetricRules
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server import initial_model
 from umbel.simulation import scripted_silos
@@ -32,6 +33,7 @@ from umbel.simulation.simulator import Simulator
 from umbel.tensors import allocator, codecs
 from umbel.tensors.frozen import difference
 from umbel.tensors.layout import Array, Layout, matches
+from umbel.tensors.placeholder import is_placeholder
 
 NOT_PRIVATE = "NOT PRIVATE: a simulation draws its noise from the job's seed; only real runs keep it secret"
 
@@ -73,6 +75,7 @@ def create_simulator(
     ranges = {metric.name: metric.range for metric in spec.metrics}
     job = JoinedJob("", spec.seed, {}, layout, tuple(local), ranges, parameters=dict(spec.strategy.parameters))
     job = replace(job, starts_from_file=spec.model.initial.uri is not None)
+    job = replace(job, metric_rules=MetricRules.of(plan.job))
 
     def clients(job: JoinedJob) -> Clients:
         return _after_dry_run(machines.clients(app, plan, job, folder), model, own_private.get(plan.name(0), private))
@@ -171,6 +174,8 @@ def _from_checkpoint(
             if not (found.marked or isinstance(error.__cause__, Unsupported)):
                 complain(initial_model.without_app(found, plan.job, str(error)))
             return replace(found, settings=""), {}  # they are another job's
+        if is_placeholder(made.arrays):
+            return replace(found, settings=""), {}
         fault = difference(found.frozen, made.frozen)
         if fault:  # a real silo checks this
             raise ClientError(f"spec.model.initial: {fault}")

@@ -159,7 +159,14 @@ class Failure(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "initial_model", "preflight", "code")
+    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "initial_model", "subgroups", "preflight", "code")
+    class SubgroupsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Names
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Names, _Mapping]] = ...) -> None: ...
     class CodeEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -187,6 +194,7 @@ class Welcome(_message.Message):
     NOISE_JSON_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
     INITIAL_MODEL_FIELD_NUMBER: _ClassVar[int]
+    SUBGROUPS_FIELD_NUMBER: _ClassVar[int]
     PREFLIGHT_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
@@ -209,9 +217,10 @@ class Welcome(_message.Message):
     noise_json: str
     program: Program
     initial_model: str
+    subgroups: _containers.MessageMap[str, Names]
     preflight: Preflight
     code: _containers.ScalarMap[str, str]
-    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., initial_model: _Optional[str] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ..., code: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., initial_model: _Optional[str] = ..., subgroups: _Optional[_Mapping[str, Names]] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ..., code: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Preflight(_message.Message):
     __slots__ = ("task", "evaluates")
@@ -677,14 +686,30 @@ class Evaluation(_message.Message):
     def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ..., baselines: _Optional[_Mapping[str, float]] = ...) -> None: ...
 
 class Cells(_message.Message):
-    __slots__ = ("kind", "keys", "values")
+    __slots__ = ("kind", "keys", "values", "squared_deviations", "subgroups")
     KIND_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
+    SQUARED_DEVIATIONS_FIELD_NUMBER: _ClassVar[int]
+    SUBGROUPS_FIELD_NUMBER: _ClassVar[int]
     kind: str
     keys: _containers.RepeatedScalarFieldContainer[int]
     values: _containers.RepeatedScalarFieldContainer[float]
-    def __init__(self, kind: _Optional[str] = ..., keys: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[float]] = ...) -> None: ...
+    squared_deviations: float
+    subgroups: _containers.RepeatedCompositeFieldContainer[Subgroup]
+    def __init__(self, kind: _Optional[str] = ..., keys: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[float]] = ..., squared_deviations: _Optional[float] = ..., subgroups: _Optional[_Iterable[_Union[Subgroup, _Mapping]]] = ...) -> None: ...
+
+class Subgroup(_message.Message):
+    __slots__ = ("variable", "level", "num_examples", "cells")
+    VARIABLE_FIELD_NUMBER: _ClassVar[int]
+    LEVEL_FIELD_NUMBER: _ClassVar[int]
+    NUM_EXAMPLES_FIELD_NUMBER: _ClassVar[int]
+    CELLS_FIELD_NUMBER: _ClassVar[int]
+    variable: str
+    level: str
+    num_examples: int
+    cells: Cells
+    def __init__(self, variable: _Optional[str] = ..., level: _Optional[str] = ..., num_examples: _Optional[int] = ..., cells: _Optional[_Union[Cells, _Mapping]] = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("code", "reason")

@@ -7,12 +7,12 @@ from lifelines import CoxPHFitter
 from lifelines.utils import concordance_index
 
 from umbel import metrics
-from umbel.aggregation.details import has_rare_class
 from umbel.aggregation.release import Floors, Releaser
 from umbel.analytics.models.survival_questions import SurvivalQuestions
 from umbel.analytics.report import frames, text
 from umbel.analytics.rounded import models
 from umbel.sdk.concordance import count_pairs
+from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import Pooled
 from umbel.secure_aggregation.census import describe_metrics, encode_entry
 from umbel.secure_aggregation.metric_words import MetricWords
@@ -72,7 +72,7 @@ def test_silos_count_by_their_pairs_and_the_thresholds_apply(masked):
 @pytest.mark.parametrize(("events", "is_rare"), [(10, True), (11, False)])
 def test_a_silos_own_value_needs_enough_events(events, is_rare):
     value = metrics.concordance(range(99), np.arange(99) < events, range(99))
-    assert has_rare_class(value.kind, value.cells, 11) == is_rare
+    assert get_kind(value.kind).has_rare_class(value.cells, 11) == is_rare
 
 
 @pytest.mark.parametrize(

@@ -147,6 +147,13 @@ ROWS: dict[str, Row] = {
         2, beside=MEMBER_NOISE, state=True, terms=COVERED, client={features.COUNTS_PARTICIPATIONS}
     ),
     "results.bySilo": Row(True, terms=ASKED, agent=(0, 2), client={features.BY_SILO}),
+    "results.subgroups": Row(
+        {"sex": ["female", "male"]},
+        beside={"rounds.total": 0, "silos": [{"name": name, "dataset": "d", "role": "Evaluate"} for name in SILOS]},
+        terms=COVERED,
+        agent=(0, 9),
+        client={features.EVALUATION_JOB},
+    ),
     "results.compareWith": Row(["BestAlone"], beside=ACCURACY, terms=ASKED, agent=(0, 8)),
     "limits.maxExamples": Row(1000, terms=COVERED),
     "limits.maxAbs": Row(7, terms=COVERED),

@@ -192,7 +192,7 @@ def test_counts_that_would_not_fit_into_the_request_stay_in_the_silo():
     scores = softmax(DRAW.normal(0, 3, (4500, 100)), axis=1)
     large = metrics.auc(np.arange(4500) % 100, scores, "macro")
     sent, remarks = valid_metrics({"m": large, "n": metrics.mean([1])}, {"m": (0, 1), "n": (0, 1)}, "evaluate")
-    assert list(sent) == ["n"]
+    assert (sent["m"].kind, sent["m"].cells, sent["n"]) == ("too_large", {}, 1)
     assert "more than 300,000 counts" in remarks[0].text
     largest = pb.Cells(kind=large.kind, keys=[-100 * 2**15] * MOST_CELLS, values=[1] * MOST_CELLS)
     assert largest.ByteSize() < frames.MAX_FRAME_BYTES - frames.MAX_CONTROL_BYTES

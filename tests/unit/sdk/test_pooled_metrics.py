@@ -15,7 +15,8 @@ from sklearn import metrics as central
 import umbel
 from umbel import metrics
 from umbel.aggregation.release import Floors, Releaser
-from umbel.sdk.pooled import Pooled, bins_of
+from umbel.sdk.metric_kinds.histogram import bins_of
+from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import valid_metrics
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of

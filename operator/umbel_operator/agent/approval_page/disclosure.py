@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
+from umbel.common.subgroups import describe_subgroups
 from umbel.manifest.thresholds import counts_small_silos, is_rounded, silo_minimum
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel.tables.settings import counts_persons
@@ -22,6 +23,7 @@ WITH_UPDATE = (
     "job's algorithm asks for, such as a loss or a gradient."
 )
 POOLED = "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label."
+OWN_VALUES = "The hub's server sees this silo's own values."
 # For each unit: what is protected, and what the two neighboring datasets differ in.
 UNITS = {
     "Example": ("One row of the dataset. A person with several rows is protected less.", "one row"),
@@ -33,7 +35,7 @@ UNITS = {
 def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) -> Iterator[Statement]:
     masks = terms.secure_aggregation if terms else ""
     noise = terms.noise if terms else None
-    who_sees = "The hub's server sees this silo's own values."
+    who_sees = OWN_VALUES
     if noise is not None and noise.in_silos:
         who_sees = "The hub's server sees this silo's own values, with that noise."
     if terms is not None and masks:
@@ -53,7 +55,7 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         yield Statement("Refusals", "If the silo refuses a question, the hub learns the reason and the silo's name.")
     elif terms is not None and terms.only_evaluates(site.silo):
         yield Statement("Model updates", "None. This silo only tests the model, and its client refuses to train.")
-        yield _metrics(terms, "The hub's server sees this silo's own values.")
+        yield from _test_results(terms, who_sees if terms.is_masked_evaluation else OWN_VALUES)
     else:
         noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
         yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{who_sees}")
@@ -61,9 +63,8 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
             yield Statement("With each update", f"{WITH_UPDATE} {who_sees}")
         if noise is None and not masks:
             yield Statement("Names of columns", COLUMN_NAMES)
-        if terms is not None and masks and terms.min_cohort < terms.threshold:
-            fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
-            who_sees += f" If other silos do not report a metric, it can be {fewest}."
+        if terms is not None and masks:
+            who_sees += _describe_smallest_sum(terms)
         yield _metrics(terms, "They are not masked." if terms and masks and terms.by_silo else f"{noised}{who_sees}")
         promise = f"The hub promises to publish only what comes from {floor}."
         if request.individual_release or request.privacy["minCohort"] == 1:
@@ -90,6 +91,28 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)
+
+
+def _describe_smallest_sum(terms: JobTerms) -> str:
+    if terms.min_cohort >= terms.threshold:
+        return ""
+    fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
+    return f" If other silos do not report a metric, it can be {fewest}."
+
+
+def _test_results(terms: JobTerms, who_sees: str) -> Iterator[Statement]:
+    if terms.is_masked_evaluation:
+        who_sees += _describe_smallest_sum(terms)
+    yield _metrics(terms, f"A mean may come with the sum of its values' squares. {who_sees}")
+    if terms.subgroups:
+        yield Statement(
+            "Subgroups",
+            "The same counts and sums are sent for each of these groups. From them, even under masks, the hub's "
+            "server can often read one person's score, outcome and groups, though no name. It promises to merge groups "
+            f"until each published one has at least {terms.min_examples} rows. Readers can still subtract two groups "
+            "that are nearly the same.",
+            describe_subgroups(terms.subgroups),
+        )
 
 
 def _by_silo(terms: JobTerms) -> Statement:

@@ -39,7 +39,9 @@ WORDS = {
 }
 
 
-def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str, refusal: str) -> Iterator[Statement]:
+def in_short(
+    request: ApprovalRequest, terms: JobTerms | None, status: str, refusal: str, *, silo: str
+) -> Iterator[Statement]:
     for label, text, annotation in (
         ("Purpose", request.purpose, names.PURPOSE),
         ("Contact", request.contact, names.CONTACT),
@@ -48,6 +50,8 @@ def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str, refu
         yield Statement(label, CLAIMED if text else missing, text)
     asks = terms is not None and bool(terms.program)
     does, sent = ("computes statistics", "counts and sums") if asks else ("trains a model", "updates of the model")
+    if terms is not None and terms.only_evaluates(silo):
+        does, sent = "tests a model", "counts and sums"
     yield Statement(
         "What happens",
         f"The job {does} on a dataset of this silo, together with other silos. If its code is honest, the rows stay "

@@ -46,7 +46,7 @@ class JobAtSilo:
 def sections(job: JobAtSilo) -> list[Section]:
     compared = [Statement("Comparison", job.comparison)] if job.comparison else []
     described = [
-        Section("In short", [*overview.in_short(job.request, job.terms, job.status, job.refusal)]),
+        Section("In short", [*overview.in_short(job.request, job.terms, job.status, job.refusal, silo=job.site.silo)]),
         Section("The job", [*_job(job)]),
         Section("Which data is read", [*_data(job)]),
         Section(

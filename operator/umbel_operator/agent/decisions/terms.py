@@ -72,12 +72,13 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         "minExamples": terms.min_examples >= client.privacy["minExamples"],
         "bySilo": not (terms.by_silo and terms.noise),
         "compareWith": not (terms.comparison and (terms.noise or terms.program)),
+        "subgroups": not terms.subgroups or terms.only_evaluates(client.silo),
         "rulesApplyTo": bool(terms.secure_aggregation) or not rules_on_sum(terms),
     }
     if terms.secure_aggregation:
         roster = len(terms.silos)
         least = roster if terms.secure_aggregation == "Everyone" else roster // 2 + 1
-        agrees["silos"] = (client.silo in terms.silos) != terms.only_evaluates(client.silo)
+        agrees["silos"] = (client.silo in terms.silos) == terms.signed_by(client.silo)
         agrees["threshold"] = max(least, LEAST_THRESHOLD) <= terms.threshold <= roster
     if terms.weights is not None:
         complete = all(terms.weights.get(silo, 0) > 0 for silo in terms.silos)

@@ -19,6 +19,7 @@ from umbel.common.trial_messages import MODEL as TRIAL_MODEL
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.provenance.record_file import name_record, parse_record
+from umbel.tensors.placeholder import NO_MODEL, is_placeholder_file
 from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.decisions.policy import WORDS
 from umbel_operator.agent.storage.client_files import ClientChoice, NoClientState
@@ -203,6 +204,9 @@ async def _save_model(job: str, copy: Callable[[str, BinaryIO], Awaitable[int]],
             if not await copy(name, file):
                 remedy = "`umbel model get` at the hub gives the last shared one"
                 raise CliError(f"{job}: this silo has no final model; {remedy}")
+            file.flush()
+            if not is_special(out) and is_placeholder_file(Path(file.name)):
+                raise CliError(f"{job}: {NO_MODEL}")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
     if not is_special(out):

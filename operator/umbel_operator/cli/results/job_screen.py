@@ -98,6 +98,9 @@ def headline(job: Object, metrics: str = "") -> str:
         progress = progress.replace("/", " of at most ")
     if progress:
         progress = f", {progress}" if "question" in progress else f", {progress} rounds"
+    if _only_evaluates(job):
+        progress = ", an evaluation" * (state not in (reasons.TRAINING, reasons.COMPLETE))
+        state = "Evaluating" if state == reasons.TRAINING else state
     if metrics:
         progress += f", {metrics}"
     return _printable(": ".join(filter(None, [state + progress, *why])))
@@ -113,6 +116,10 @@ def times_left(job: Object, now: float) -> str:
 
     may_end_early = _has_script(job) or bool(job["spec"].get("rounds", {}).get("stopWhen", {}).get("metric"))
     return describe_times_left(seconds_until("deadline"), seconds_until("expectedEnd"), may_end_early=may_end_early)
+
+
+def _only_evaluates(job: Object) -> bool:
+    return {silo.get("role") for silo in job["spec"].get("silos") or ()} == {"Evaluate"}
 
 
 def _has_script(job: Object) -> bool:
@@ -150,6 +157,8 @@ def choose_advice(job: Object) -> str:
     status = job.get("status") or {}
     conditions = status.get("conditions")
     state = job_state(job)
+    if state == reasons.COMPLETE and _only_evaluates(job):
+        return "umbel model report {job} writes the results, and with --export FOLDER also their tables and figures"
     if state in (reasons.COMPLETE, reasons.FAILED):
         reason = find(conditions, state).get("reason", "")
         has_budget = "differentialPrivacy" in (job["spec"].get("privacy") or {})  # which is planned for one job

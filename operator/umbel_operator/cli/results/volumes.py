@@ -16,6 +16,7 @@ from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.record import build_record, parse_history
+from umbel.tensors.placeholder import NO_MODEL, is_placeholder_file
 from umbel_operator import names, quantity, volume_reader
 from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.kube import POD, PVC, Kube
@@ -192,6 +193,9 @@ async def fetch(kube: Kube, volume: ModelVolume, out: Path, image: str, *, best:
                 raise CliError(f"{volume.job}: the model {recorded} is damaged or missing, and {found}; {RESTORE}")
             if digest != about["digest"]:
                 raise CliError(f"{volume.name}: the copy does not have the digest {about['digest']}; try again")
+            file.flush()
+            if not is_special(out) and is_placeholder_file(Path(file.name)):
+                raise CliError(f"{volume.job}: {NO_MODEL}, see `umbel model report`")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
     if about.get("skipped"):

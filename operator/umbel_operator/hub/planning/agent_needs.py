@@ -38,6 +38,10 @@ def list_agent_needs(job: FederatedJob) -> list[AgentNeed]:
         needs.append(AgentNeed((0, 7), "spec.results.compareWith"))
     if BEST_ALONE in (spec.results.compare_with or ()):
         needs.append(AgentNeed((0, 8), f"{BEST_ALONE} in spec.results.compareWith"))
+    if spec.results.subgroups:
+        needs.append(AgentNeed((0, 9), "spec.results.subgroups"))
+    if spec.only_evaluates and spec.privacy.secure_aggregation:
+        needs.append(AgentNeed((0, 9), "an evaluation job with secure aggregation"))
     return needs
 
 

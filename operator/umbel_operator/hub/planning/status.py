@@ -78,7 +78,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         status["completionTime"] = timestamp(stage.outcome.at)
     for name, value in (
         ("history", [_record(entry) for entry in answer.get("history", [])[-HISTORY_ROUNDS:]] or before.get("history")),
-        ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
+        ("metrics", _metrics(_latest_metrics(job, answer)) or before.get("metrics")),
         ("initialMetrics", _metrics({"evaluate": initial.get("evaluate", {})}) or before.get("initialMetrics")),
         ("gains", answer.get("gains") or before.get("gains")),
         ("curve", answer.get("curve") or before.get("curve")),
@@ -468,6 +468,13 @@ def _clipped(phases: Mapping[str, Mapping[str, int]]) -> dict[str, int]:
     """Returns how many values of each metric were clipped, in training and evaluation together."""
     names = {name for counts in phases.values() for name in counts}
     return {name: sum(counts.get(name, 0) for counts in phases.values()) for name in sorted(names)}
+
+
+def _latest_metrics(job: FederatedJob, answer: Mapping[str, Any]) -> Mapping[str, Mapping[str, float]]:
+    """Returns the newest values by phase. Those of test silos count only if the job has no others."""
+    if job.spec.only_evaluates and answer.get("history"):
+        return {"evaluate": answer["history"][-1].get("external", {}).get("metrics", {})}
+    return answer.get("metrics") or {}
 
 
 def _metrics(phases: Mapping[str, Mapping[str, float]]) -> list[dict[str, Any]]:

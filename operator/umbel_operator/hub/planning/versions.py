@@ -8,6 +8,8 @@ UNKNOWN_FIELD = re.compile(r"(spec\.\S+): unknown field")
 UNKNOWN_BASELINE = re.compile(r"(spec\.results\.compareWith)\[\d+\]: is '(\w+)', not one of")
 # How a server before 0.5 refuses the values that select the default steps of FedNova and q-FedAvg.
 UNKNOWN_STEP = re.compile(r"(spec\.strategy\.parameters\.(?:cap|clientLearningRate)): 0(?:\.0)? is ")
+# How a server before 0.9 refuses an evaluation job with masks.
+NO_MASKED_EVALUATION = re.compile(r"as nothing would be masked|whose metrics are not masked")
 
 
 def operator_too_old(faults: str) -> str:
@@ -23,6 +25,8 @@ def image_too_old(faults: str) -> str:
     fields = _unknown_fields(faults)
     remedy = "build the image on the hub's version of Umbel, and apply the job again"
     step = UNKNOWN_STEP.search(faults)
+    if NO_MASKED_EVALUATION.search(faults):
+        fields = ", ".join(filter(None, [fields, "secure aggregation in an evaluation job"]))
     if step:
         return f"Umbel in spec.app.image is older than the hub and needs {step[1]}; set it, or {remedy}"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"

@@ -26,9 +26,7 @@ figure .note { margin: 8px 0; }
 tbody th { color: var(--ink); border-top: 1px solid var(--rule); }
 tr.inner > * { border-top: 0; padding-top: 0; } tr.inner th { padding-left: 26px; font-weight: 400; }
 tr.inner td { white-space: normal; }
-svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: currentColor; }
-.bin { fill-opacity: .35; stroke: currentColor; } .mark { stroke: currentColor; } .axis { stroke: var(--ink); }
-.null { stroke: var(--soft); stroke-dasharray: 4 3; }
+svg text.tinted { fill: currentColor; }
 @media print {
   body { background: none; print-color-adjust: exact; } main { padding: 0; }
   figure, tr { break-inside: avoid; } h2, h2 + .note { break-after: avoid; }

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import quote
 
 from umbel.aggregation.gains import Gain
 from umbel.analytics.report.drawing import ReportFigure
@@ -13,8 +15,14 @@ from umbel.analytics.report.wording import ReportTable
 from umbel.errors import CliError
 from umbel.report import by_silo, forest_plot, gains, models
 from umbel.report.compare_page import SITES_NOTE, ComparisonTables
+from umbel.report.metric_notes import describe_labels, label_metrics, list_caveats
 from umbel.report.page import Report
 from umbel.report.records import Record, SiloResults
+from umbel.report.validation.curves import RATES, draw_curves, list_score_groups
+from umbel.report.validation.estimates import Estimate, list_estimates
+from umbel.report.validation.forests import draw_forests
+from umbel.report.validation.methods import write_methods
+from umbel.report.validation.plot import Table
 
 
 class ExportedFile(NamedTuple):
@@ -33,7 +41,8 @@ def export_training(report: Report, folder: Path, job: object) -> list[Path]:
     records = [report.initial, *report.records] if report.initial else report.records
     files = [
         *_export_gains("gains", published, by_silo.find_last_by_silo(records)),
-        *_export_metrics(records),
+        *_export_test_silos(report),
+        *_export_metrics(records, label_metrics(records, report.model_record)),
         *_export_by_silo(records, report.initial),
     ]
     if not files:
@@ -61,11 +70,42 @@ def _export_gains(name: str, published: Sequence[Gain], silos: Mapping[str, Silo
         yield ExportedFile(f"{name}.svg", encode_svg(ReportFigure("", forest_plot.WIDTH, height, elements)), [caption])
 
 
-def _export_metrics(records: Sequence[Record]) -> Iterator[ExportedFile]:
+def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
+    """Yields the estimates and figures of the last model, and those of the best one if the job has kept another."""
+    for record, prefix in zip(reversed(by_silo.shown_records(report.records)), ("", "best-"), strict=False):
+        if record.external is None:
+            continue
+        if estimates := list_estimates(record):
+            model = "" if report.evaluation else f" of the {models.name_model(record, report.records)} in test silos"
+            notes = [f"Estimates{model}", write_methods(record, has_masks=report.masks_test_silos)]
+            yield _export_numbers(f"{prefix}estimates", [Estimate._fields, *estimates], notes)
+        groups = list_score_groups(record.external)
+        for figure in (*draw_curves(groups), *draw_forests(record)):
+            name = prefix + quote(figure.name, safe="")  # a metric's name can have a slash
+            svg = encode_svg(ReportFigure("", figure.width, figure.height, figure.elements))
+            yield ExportedFile(f"{name}.svg", svg, [f"{figure.title}. {figure.caption} Its points are in {name}.csv."])
+            yield _export_numbers(name, figure.points, notes=[])
+        if rows := [
+            (metric.name, cut.cutoff, *chain(*cut.rates())) for metric in groups for cut in metric.thresholds()
+        ]:
+            header = ["metric", "threshold", *(rate + end for rate in RATES for end in ("", "_low", "_high"))]
+            note = "Rates with 95% intervals, if risks from the threshold up count as positive"
+            yield _export_numbers(f"{prefix}thresholds", [header, *rows], [note])
+
+
+def _export_numbers(name: str, rows: Table, notes: Sequence[str]) -> ExportedFile:
+    def format_cell(cell: object) -> str:
+        return f"{cell:.6g}" if isinstance(cell, float) else "" if cell is None else str(cell)
+
+    return _export_table(name, [[format_cell(cell) for cell in row] for row in rows], notes)
+
+
+def _export_metrics(records: Sequence[Record], labels: Mapping[str, str]) -> Iterator[ExportedFile]:
     rows = models.tabulate_models(records)
     if len(rows[0]) > 1:
         chosen = [models.CHOSEN] if models.find_best(records) else []
-        yield _export_table("metrics", rows, ["Pooled metrics of the models", *chosen])
+        caveats = (f"Note that {text}." for text in list_caveats(records[-1]))
+        yield _export_table("metrics", rows, ["Metrics of the models", *describe_labels(labels), *caveats, *chosen])
 
 
 def _export_by_silo(records: Sequence[Record], initial: Record | None) -> Iterator[ExportedFile]:
@@ -86,5 +126,6 @@ def _write_with_notes(files: Iterable[ExportedFile], folder: Path) -> list[Path]
     paragraphs = []
     for file in files:
         contents[file.name] = file.content
-        paragraphs.append(f"{file.name}: " + "\n".join(file.notes) + "\n")
+        if file.notes:
+            paragraphs.append(f"{file.name}: " + "\n".join(file.notes) + "\n")
     return write_files({**contents, "notes.txt": "\n".join(paragraphs).encode()}, folder)

@@ -121,11 +121,7 @@ class EvaluationReply:
 
     @classmethod
     def of(cls, examples: int, metrics: Mapping[str, float], columns: Sequence[str] = ()) -> EvaluationReply:
-        pooled = {
-            name: {"kind": value.kind, "keys": list(value.cells), "values": list(value.cells.values())}
-            for name, value in metrics.items()
-            if isinstance(value, Pooled)
-        }
+        pooled = {name: value.to_message() for name, value in metrics.items() if isinstance(value, Pooled)}
         return cls(examples, {name: value for name, value in metrics.items() if name not in pooled}, pooled, columns)
 
 

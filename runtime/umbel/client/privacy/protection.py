@@ -29,7 +29,7 @@ from umbel.common.protocol_features import (
     HOLDS_UPDATES,
     SECURE_AGGREGATION,
 )
-from umbel.common.script_command import STAND_IN
+from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
 from umbel.privacy.noise import Noise
 from umbel.privacy.participation_count import ParticipationCount, TaskId
@@ -200,7 +200,7 @@ class Protection:
         task = running.task
         terms = self._terms
         if task.phase == pb.TRAIN and terms is not None and terms.only_evaluates(self.silo):
-            is_script = terms.client == STAND_IN
+            is_script = terms.client == STAND_IN or ScriptCommand.of(terms.client) is not None
             if is_script and task.round > task.rounds:  # its script only runs to its end
                 return True
             log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
@@ -311,6 +311,8 @@ class Protection:
             return decline
         reducer.add(report.num_examples, metrics_of(report, self._terms.metrics))
         for name in {*report.metrics, *report.pooled}:
+            if name in reducer.unusable:  # it has no numbers, and the job has to warn about it
+                continue
             if name not in reducer.sums or 0 < reducer.sums[name].examples < min_examples:
                 report.metrics.pop(name, None)
                 if name in report.pooled:
@@ -324,6 +326,7 @@ def _kind(running: RunningTask) -> str:
 
 def _compare_terms(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterator[tuple[str, bool]]:
     """Yields each field of the manifest that the terms cover, and whether the server's value is the approved one."""
+    yield "spec.results.subgroups", messages.subgroups(welcome) == ((terms.subgroups if terms else None) or {})
     if terms is None:
         return
     noise = asdict(terms.noise) if terms.noise else None

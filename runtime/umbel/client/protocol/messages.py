@@ -15,12 +15,15 @@ from umbel.common.protocol_features import (
     ALGORITHMS,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
+    EVALUATION_JOB,
     HALF_PRECISION,
     INITIAL_VALIDATION,
     KEEPS_FILES,
     MODEL_DIFFERENCES,
 )
 from umbel.core.task_batch import JoinedJob
+from umbel.manifest.merging import ROLE_KEY
+from umbel.sdk.metric_rules import MetricRules
 from umbel.tensors.codecs import CODECS, INT4, INT8_TENSORS
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, Layout, LayoutError, Tensor
@@ -36,6 +39,7 @@ TRAINING_FEATURES = (
     COUNTS_PARTICIPATIONS,
     INITIAL_VALIDATION,
     KEEPS_FILES,
+    EVALUATION_JOB,
 )  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 
@@ -64,6 +68,10 @@ def ranges(welcome: pb.Welcome) -> dict[str, tuple[float, float]]:
         m.name: (m.min if m.HasField("min") else -math.inf, m.max if m.HasField("max") else math.inf)
         for m in welcome.metrics
     }
+
+
+def subgroups(welcome: pb.Welcome) -> dict[str, list[str]]:
+    return {variable: list(levels.names) for variable, levels in welcome.subgroups.items()}
 
 
 def hello(features: Sequence[str] = TRAINING_FEATURES) -> pb.ClientMessage:
@@ -98,6 +106,11 @@ def job(welcome: pb.Welcome) -> JoinedJob:
         weight=welcome.weight,
         single_updates=welcome.single_updates,
         model_differences=MODEL_DIFFERENCES in welcome.features,
+        metric_rules=MetricRules(
+            is_evaluation_job=EVALUATION_JOB in welcome.features and ROLE_KEY in config,
+            has_noise=bool(welcome.noise_json),
+            subgroups=subgroups(welcome),
+        ),
         starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )
 

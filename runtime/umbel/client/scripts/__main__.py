@@ -34,7 +34,7 @@ from umbel.sdk.api import Unsupported
 
 NO_LOOP = (
     "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
-    "the script's own process, not in ranks that it starts"
+    "the script's own process, not in ranks that it starts; in an evaluation job, `report` alone is enough"
 )
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 

@@ -60,6 +60,7 @@ from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.layout import matches
+from umbel.tensors.placeholder import is_placeholder
 
 
 class OtherModel(Unsuitable):
@@ -92,6 +93,7 @@ class ScriptClient(Client):
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
     only_tests = False  # for a comparison: it validates trained models, and ignores the checkpoints in their states
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
+    reported: Validated | None = None  # on the sample, by a script that calls only `report`
     imported: Sequence[str] = ()  # the files of the modules that the script of `initial` has imported
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -139,6 +141,7 @@ class ScriptClient(Client):
         arrays.tied = [names for names in model.tied if len(names) > 1]
         arrays.addresses = model.addresses or {}
         arrays.settings = process.started.settings
+        self.reported = process.started.reported
         self.imported = process.started.imported
         return arrays
 
@@ -481,6 +484,11 @@ def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
 def _check_layout(started: LoopReached, shapes: Mapping[str, tuple[int, ...]]) -> None:
     """Raises OtherModel unless the script's model has these ``shapes``, by name."""
     model = started.model
+    if is_placeholder(model.shapes) != is_placeholder(shapes):
+        raise OtherModel(
+            f"{started.place}: only one of this silo's script and the job has a model; a script that calls only "
+            "`report` has to do so on spec.app.sample too, and its job has no spec.model.initial"
+        )
     # The job needs only one name of tied tensors, and may lack frozen ones. Anything else that it lacks is surplus.
     surplus = {names[0] for names in model.tied if shapes.keys().isdisjoint(names)} - set(model.frozen)
     for name in sorted({*surplus, *shapes}):

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
+from umbel.common.subgroups import MAX_LEVELS, MISSING
 from umbel.manifest import strategies
 from umbel.manifest.checks import (
     baselines,
@@ -270,6 +271,19 @@ def repeated(path: str, name: str, number: int | str, first: int | str) -> Fault
     return Fault(f"{path}[{number}]", f"{name!r} is already {path}[{first}]", "keep one of them")
 
 
+def _subgroups(spec: Spec) -> Iterator[Fault]:
+    path = "spec.results.subgroups"
+    subgroups = spec.results.subgroups or {}
+    if subgroups and not spec.only_evaluates:
+        yield Fault(path, "is only for an evaluation job", "give every silo role: Evaluate, or leave it out")
+    if sum(map(len, subgroups.values())) > MAX_LEVELS:
+        yield Fault(path, f"has more than {MAX_LEVELS} levels in total", "merge levels, or leave a variable out")
+    if any(MISSING in levels for levels in subgroups.values()):
+        yield Fault(path, f"lists the level {MISSING}, which every variable has anyway", "leave it out")
+    if any(len(set(levels)) < len(levels) for levels in subgroups.values()):
+        yield Fault(path, "lists a level twice", "list it once")
+
+
 def _twice(path: str, names: Iterable[str]) -> Iterator[Fault]:
     first: dict[str, int] = {}
     for number, name in enumerate(names):
@@ -287,6 +301,7 @@ CHECKS = (
     _cohort,
     _clocks,
     _metrics,
+    _subgroups,
     _stop_when,
     _model,
     _server,

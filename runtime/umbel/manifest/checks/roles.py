@@ -24,8 +24,13 @@ _FEW = Setting(
 )
 _MASKED = Setting(
     "false with secure aggregation",
-    lambda spec: not spec.results.by_silo and MASKS.holds(spec),
-    f"!self.results.bySilo && {MASKS.cel}",
+    lambda spec: not spec.results.by_silo and MASKS.holds(spec) and not spec.only_evaluates,
+    f"!self.results.bySilo && {MASKS.cel} && !{ONLY_EVALUATES}",
+)
+_MASKED_BY_SILO = Setting(
+    "secure aggregation with results.bySilo",
+    lambda spec: spec.results.by_silo and MASKS.holds(spec),
+    f"self.results.bySilo && {MASKS.cel}",
 )
 _ROUNDS = Setting("a number above 0", lambda spec: spec.rounds.total > 0, "self.rounds.total > 0")
 _NEVER = Setting("0", lambda spec: not spec.evaluation.every_rounds, "self.evaluation.everyRounds == 0")
@@ -44,7 +49,7 @@ EXCLUSIONS = (
     Exclusion(SOME, _MASKED, "results.bySilo", "whose metrics are not masked", _ASK),
     Exclusion(ALL, _ROUNDS, "rounds.total", "as no silo trains", "use 0 to evaluate spec.model.initial"),
     Exclusion(ALL, _PREPARES, "prepare", "whose data must not shape the model", "use fromModel: true"),
-    Exclusion(ALL, MASKS, "privacy.secureAggregation", "as nothing would be masked", "leave it out"),
+    Exclusion(ALL, _MASKED_BY_SILO, "privacy.secureAggregation", "as nothing would be masked", _ONE),
 )
 
 

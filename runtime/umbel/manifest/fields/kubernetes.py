@@ -52,7 +52,7 @@ class Silo(Part):
         description="Evaluate makes it a test silo: it evaluates the models, needs no training data, and counts toward "
         "no quorum of a round. Its metrics are kept apart, and never choose the best model or stop the job. It needs "
         "privacy.minExamples held-out examples. With fewer than privacy.minCohort test silos, or with secure "
-        "aggregation, set results.bySilo. Test silos cannot change while the job runs. Default: Train.",
+        "aggregation beside training silos, set results.bySilo. Test silos cannot change while the job runs.",
     )
     config: Config = Field(default_factory=dict, description="Settings of this silo, merged into spec.app.config.")
     resources: Resources = Field(default_factory=Resources, description="Resources of this silo's client.")

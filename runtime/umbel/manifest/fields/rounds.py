@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
 from pydantic import Field
 
-from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, Real
+from umbel.common.subgroups import MAX_LEVELS, MAX_VARIABLES
+from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, Real, ShortKey
 
 MAX_SILOS = 1000
 MAX_UPDATES = 10_000  # in one round; only a pool has that many members
@@ -17,6 +19,7 @@ DAY = 86_400
 
 Range = tuple[float, float]
 MetricName = Annotated[str, Field(strict=True, max_length=63, pattern=METRIC)]
+Levels = Annotated[tuple[ShortKey, ...], Field(min_length=1, max_length=MAX_LEVELS)]
 GATHER_SECONDS = 60  # with EVALUATION_SECONDS: the defaults for short rounds and for pools
 EVALUATION_SECONDS = 120
 FINAL_MODEL_ROUNDS = 4  # timeouts of a round, to download the final model: it is up to four times an encoded one
@@ -235,6 +238,15 @@ class Results(Part):
         "training silos with a paired interval. Alone: the last round of each silo's shared trial. BestAlone: its "
         "best round for each metric with a direction. With these two, rounds.total cannot change. "
         "Initial: the initial model, which needs evaluation.initial. Needs 5 silos, or 2 with bySilo. Default: none.",
+    )
+    subgroups: Mapping[ShortKey, Levels] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=MAX_VARIABLES,
+        description="In a job whose silos all have role: Evaluate, the levels of each variable by which "
+        f"`umbel.metrics.by_subgroup` splits metrics, as in {{sex: [female, male]}}. At most {MAX_LEVELS} levels in "
+        "total. Small levels are merged with their neighbors in this order, and unknown values form a last level, "
+        "`missing`. Default: none.",
     )
 
 

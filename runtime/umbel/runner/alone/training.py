@@ -122,7 +122,8 @@ class AloneTraining:
 def leave_others_out(plan: SimulationPlan, name: str, **changes: object) -> SimulationPlan:
     """Returns the plan for one silo, with the defaults of the whole job. ``changes``: to other fields of its spec."""
     spec = plan.job.spec
-    silos = tuple(silo.model_copy(update={"role": "Train"}) for silo in spec.silos if silo.name == name)
+    role = "Evaluate" if spec.only_evaluates else "Train"
+    silos = tuple(silo.model_copy(update={"role": role}) for silo in spec.silos if silo.name == name)
     changes |= {"silos": silos, "privacy": spec.privacy.model_copy(update={"min_cohort": 1})}
     if BEST_ALONE in (spec.results.compare_with or ()):  # a round without an evaluation could be the best one
         changes["evaluation"] = spec.evaluation.model_copy(update={"every_rounds": 1})
@@ -153,7 +154,7 @@ def train_alone(
         for record in baseline.run():
             measured = baseline.measured.get(plan.names[0]) if record.evaluation else None
             values = (f"{name} {value:.4g}" for name, value in (measured or {}).items())
-            say("   ".join([f"round {record.round}{total}", *values]))
+            say("   ".join(["evaluation" if plan.job.spec.only_evaluates else f"round {record.round}{total}", *values]))
             if measured:
                 evaluation = describe_evaluation("", record.evaluation["examples"], measured, min_examples)
                 training.evaluations.append((record.round, evaluation.metrics))

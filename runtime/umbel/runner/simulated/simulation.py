@@ -67,6 +67,7 @@ from umbel.simulation.settings import write as write_settings
 from umbel.simulation.simulator import Simulator
 from umbel.simulation.sites import SiteMetrics, at_sites
 from umbel.tensors.layout import LayoutError
+from umbel.tensors.placeholder import is_placeholder
 
 SHOW_SECONDS = 0.2  # between two updates of the progress
 RECENT_ROUNDS = 20  # in a status
@@ -348,6 +349,8 @@ class _Progress:
     def _write_model(self) -> None:
         """The initial model is no result of a simulation that has failed or was stopped in round 1."""
         simulator = self._simulator
+        if is_placeholder(tensor.name for tensor in simulator.layout.tensors):
+            return
         if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
             self._write(self._run.model)
             self._personal.write_last(simulator)

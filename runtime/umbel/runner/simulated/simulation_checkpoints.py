@@ -48,6 +48,8 @@ def plan_to_resume(run: RunDirectory) -> SimulationPlan:
     if not run.simulation.exists():
         raise CliError(f"{run.path} is not a simulation; continue it with `umbel run --resume`")
     if run.facts.outcome == "Complete":
+        if not run.model.exists():
+            raise CliError(f"{run.path} is Complete; its results are in {run.report}")
         raise CliError(f"{run.path} is Complete; its model is {run.model} (for more rounds, simulate a new total)")
     plan = prepare(load(run.job), read(run.path), {})
     return baseline_of(plan, run.baseline.read_text()) if run.baseline.exists() else plan

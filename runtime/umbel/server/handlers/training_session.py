@@ -17,6 +17,7 @@ from umbel.common.protocol_features import (
     COMPARES_CODE,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
+    EVALUATION_JOB,
     FREE_REPEATS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
@@ -100,6 +101,9 @@ class TrainingSession(MemberSession):
             return "PARTICIPATIONS"
         if self._job.spec.app.keep_files and KEEPS_FILES not in hello.features:
             return "KEEP_FILES"
+        spec = self._job.spec
+        if (spec.results.subgroups or spec.privacy.secure_aggregation) and spec.only_evaluates:
+            return None if EVALUATION_JOB in hello.features else "EVALUATION_JOB"
         return None
 
     def _delay(self) -> float | None:

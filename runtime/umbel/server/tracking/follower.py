@@ -19,6 +19,7 @@ from umbel.job import FederatedJob
 from umbel.manifest.errors import Fault, JobError
 from umbel.server.tracking import mlflow, tensorboard
 from umbel.server.tracking.tracker import Tracker, point_of, run_of
+from umbel.tensors.placeholder import is_placeholder_file
 
 POLL_SECONDS = 2.0
 RETRY_SECONDS = 15.0
@@ -58,7 +59,8 @@ class Trackers:
         sends anything; a later one ends its wait."""
         if not self.active:
             return
-        model = model if outcome == "Complete" else None
+        if model and (outcome != "Complete" or not model.exists() or is_placeholder_file(model)):
+            model = None
         seconds = STOP_SECONDS if outcome == "Stopped" else FINISH_SECONDS
         deadline = time.monotonic() + seconds + (model.stat().st_size / BYTES_PER_SECOND if model else 0)
         for follower in self._followers:

@@ -25,14 +25,16 @@ from umbel.frameworks.common.examples import Loader
 from umbel.frameworks.common.returned import metrics_by_name
 from umbel.privacy import counts
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk import pooled
 from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.metric_counts import NotFinite
-from umbel.sdk.pooled import Pooled
+from umbel.sdk.metric_kinds.histogram import bins_of
+from umbel.sdk.metric_kinds.layouts import CLASSES
+from umbel.sdk.metric_rules import require_noise_support
+from umbel.sdk.pooled import MEAN, Pooled
 from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
 
 # `umbel.metrics.auc` has fine bins. These are the ones of 0, of the edges of the coarse bins that get noise, and of 1.
-_LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
+_LOWEST, *_EDGES, _HIGHEST = bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 COPIES = 2
 SUM_TOLERANCE = 1e-4  # allows for the order in which a script adds its values
@@ -169,7 +171,10 @@ def _convert_to_counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[st
             share = min(max((mean - low) / (high - low), 0.0), 1.0)
             yield name, share if name == ACCURACY else np.array([share, 1 - share])
     for name, value in metrics.items() if isinstance(metrics, Mapping) else ():
-        if name not in wanted or not isinstance(value, Pooled) or not value.cells:
+        if name not in wanted or not isinstance(value, Pooled):
+            continue
+        require_noise_support(name, value)
+        if not value.cells:
             continue
         kind, _, label = value.kind.partition(":")
         keys = np.array(list(value.cells))
@@ -180,7 +185,7 @@ def _convert_to_counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[st
             yield name, np.bincount(indices, weights, 2 * counts.BINS) / weights.sum()
         elif name == kind and name in (counts.PRECISION, counts.RECALL) and label.isdigit():
             # A key is a cell of the confusion matrix. The result is (TP, FN) for the recall, and else (TP, FP).
-            actual, predicted = (classes == int(label) for classes in np.divmod(keys, pooled.CLASSES))
+            actual, predicted = (classes == int(label) for classes in np.divmod(keys, CLASSES))
             errors = (actual if name == counts.RECALL else predicted) & (actual != predicted)
             yield name, np.array([weights[actual & predicted].sum(), weights[errors].sum()]) / weights.sum()
 
@@ -196,7 +201,7 @@ def _read_mean(metrics: Any, name: str) -> float | None:
     """Returns a mean, or None if there is none. An accuracy is within its range, with 0 for NaN. A pooled metric such
     as an RMSE is no mean of its values for single examples."""
     value = metrics.get(name) if callable(getattr(metrics, "items", None)) else None
-    if name != ACCURACY and (name in counts.SIZES or (isinstance(value, Pooled) and value.kind != pooled.MEAN)):
+    if name != ACCURACY and (name in counts.SIZES or (isinstance(value, Pooled) and value.kind != MEAN)):
         return None
     try:
         number = as_float(value)

@@ -1,0 +1,56 @@
+"""Checks before a job starts that code which cannot train fits the job."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from umbel.client.evaluation_client import EvaluationClient, defines
+from umbel.client.scripts.client import ScriptClient
+from umbel.sdk.api import Client, Unsuitable
+from umbel.sdk.metric_rules import MetricRules
+from umbel.sdk.reported_metrics import as_count
+
+TO_EVALUATE = "or to only evaluate, give every silo role: Evaluate and set spec.rounds.total to 0"
+
+
+def check_evaluation_code(app: Client, job: Mapping[str, Any] | None) -> None:
+    """Raises Unsuitable if a client without `fit`, or a script that calls only `report`, cannot run in the job.
+
+    Args:
+        app: The job's code. A script is checked once it has run on the sample.
+        job: The ``evaluation_job`` of `umbel.server.initial_model.training_of`, which is None for a training job.
+    """
+    if isinstance(app, EvaluationClient):
+        if job is None:
+            raise Unsuitable(f"spec.app.client: has no `fit`; write one, {TO_EVALUATE}")
+        if job["has_initial_file"] or defines(app.app, "initial"):
+            if not defines(app.app, "num_examples"):
+                raise Unsuitable("spec.app.client: has no `num_examples`, which a job with a model needs; write one")
+            return
+    elif isinstance(app, ScriptClient) and app.reported is not None:
+        if job is None:
+            fault = "`report` is called outside the loop over `rounds`"
+            raise Unsuitable(f"spec.app.script: {fault}; move it inside, {TO_EVALUATE}")
+        _check_report(*app.reported, job)
+    else:
+        return
+    if job["has_output"]:
+        raise Unsuitable("spec.model.output: the code loads its own models, so the job has none to copy; leave it out")
+
+
+def _check_report(examples: int, metrics: Mapping[str, float], job: Mapping[str, Any]) -> None:
+    if job["has_initial_file"]:
+        remedy = "load the file in the script and leave this field out, or validate inside a loop over `rounds`"
+        raise Unsuitable(f"spec.model.initial: a script that calls only `report` would not get this model; {remedy}")
+    if undeclared := sorted(metrics.keys() - set(job["metrics"])):
+        raise Unsuitable(f"spec.metrics: lacks {', '.join(undeclared)}, which the script gives to `report`; add it")
+    count = as_count(examples)
+    if count is None:
+        raise Unsuitable(
+            "spec.app.script: the first argument of `report` is not an integer; give the number of examples"
+        )
+    try:
+        MetricRules(is_evaluation_job=True, subgroups=job["subgroups"]).apply(count, dict(metrics))
+    except Unsuitable as error:
+        raise Unsuitable(f"spec.app.script: on spec.app.sample, {error}") from None

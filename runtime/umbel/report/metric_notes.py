@@ -1,0 +1,60 @@
+"""What a reader has to know about published metrics: how they were combined, and what they leave out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from umbel.report.records import Record
+from umbel.sdk.metric_kinds.histogram import TOLERANCE
+
+POOLED = "pooled"
+MEAN_OVER_SILOS = "mean over silos"
+
+
+def label_metrics(records: Sequence[Record], model_record: Mapping[str, Any] | None = None) -> dict[str, str]:
+    """Returns `POOLED` or `MEAN_OVER_SILOS` for each evaluated metric whose kind the records show."""
+    unit = ((model_record or {}).get("privacy") or {}).get("unit")
+    is_pooled: dict[str, bool] = {}
+    for record in records:
+        if record.external:
+            is_pooled |= {name: bool(kind) for name, kind in record.external.kinds.items()}
+        if not record.noise:
+            is_pooled |= {name: name in record.pooled for name in record.evaluate}
+        elif unit:  # DP-SGD pools noisy counts, whereas the unit Member averages the members' values
+            is_pooled |= dict.fromkeys(record.evaluate, unit != "Member")
+    return {name: POOLED if pooled else MEAN_OVER_SILOS for name, pooled in sorted(is_pooled.items())}
+
+
+def describe_labels(labels: Mapping[str, str]) -> list[str]:
+    """Returns a sentence that lists the pooled metrics, and one that lists the means over silos."""
+    openings = {
+        POOLED: "Pooled from the silos' counts and sums",
+        MEAN_OVER_SILOS: "Mean over silos, of their own values",
+    }
+    names = {label: ", ".join(name for name in labels if labels[name] == label) for label in openings}
+    return [f"{openings[label]}: {listed}." for label, listed in names.items() if listed]
+
+
+def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[str, int]) -> Iterator[str]:
+    """Yields a notice for each metric that leaves out silos or labels, or that its bins may have changed."""
+    for name, silos in omitted.items():
+        yield f"the pooled {name} omits {silos} silo{'s' * (silos > 1)} with too few examples or no value for it"
+    for name, details in pooled.items():
+        if details.get("omittedLabels"):
+            count = f"{details['omittedLabels']} of {details['labels']} labels"
+            yield f"{name} leaves out {count}, for lack of positive or of negative examples in any silo"
+        if details.get("coarse"):
+            yield (
+                f"the pooled scores of {name} lie so close together that their bins can change it by more than "
+                f"{TOLERANCE}; unless they are equal, spread them out in the same way in every silo"
+            )
+
+
+def list_caveats(record: Record) -> list[str]:
+    """Returns the notices about one evaluation, in the training silos and in the test silos."""
+    notices = list(describe_caveats(record.pooled, record.omitted))
+    if record.external:
+        where = "" if record.is_of_evaluation_job else "in the test silos, "
+        notices += (where + text for text in describe_caveats(record.external.pooled, record.external.omitted))
+    return notices

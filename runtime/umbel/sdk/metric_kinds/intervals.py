@@ -1,0 +1,58 @@
+"""The 95 % confidence intervals that several kinds of metrics share. A server has no SciPy."""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Sequence
+
+import numpy as np
+
+CONFIDENCE = 0.95
+Z = 1.959963984540054
+MAX_EXACT_DEGREES = 2000  # above this, two correction terms give the t quantile to nine digits
+
+Interval = tuple[float, float]
+
+
+def wilson(successes: float, trials: float) -> Interval:
+    """Returns the Wilson score interval of a proportion."""
+    center = successes + Z**2 / 2
+    half_width = Z * math.sqrt(successes * (trials - successes) / trials + Z**2 / 4)
+    return max(0.0, (center - half_width) / (trials + Z**2)), min(1.0, (center + half_width) / (trials + Z**2))
+
+
+def average_intervals(intervals: Sequence[Interval], weights: Sequence[float] | None = None) -> Interval:
+    """Returns the mean of the classes' limits, which is wide enough for their mean however they are correlated."""
+    low, high = np.average(intervals, axis=0, weights=weights)
+    return float(low), float(high)
+
+
+def t_half_width(count: int, squared_deviations: float) -> float:
+    """Returns half the width of the t interval for the mean of at least two values."""
+    return compute_t_quantile(count - 1) * math.sqrt(max(0.0, squared_deviations) / (count - 1) / count)
+
+
+@functools.cache
+def compute_t_quantile(degrees: int) -> float:
+    """Returns the t for which Student's distribution has `CONFIDENCE` between -t and t."""
+    if degrees > MAX_EXACT_DEGREES:
+        return Z + (Z**3 + Z) / (4 * degrees) + (5 * Z**5 + 16 * Z**3 + 3 * Z) / (96 * degrees**2)
+    low, high = 0.0, math.pi / 2
+    while low < (angle := (low + high) / 2) < high:
+        if _compute_t_coverage(angle, degrees) < CONFIDENCE:
+            low = angle
+        else:
+            high = angle
+    return math.sqrt(degrees) * math.tan(angle)
+
+
+def _compute_t_coverage(angle: float, degrees: int) -> float:
+    """Returns the probability of |t| < sqrt(degrees) × tan(angle), which is a finite series in the angle's cosine."""
+    is_odd = degrees % 2
+    term = math.cos(angle) if is_odd else 1.0
+    series = 0.0
+    for power in range(is_odd, degrees - 1, 2):
+        series += term
+        term *= math.cos(angle) ** 2 * (power + 1) / (power + 2)
+    return (angle + math.sin(angle) * series) * 2 / math.pi if is_odd else math.sin(angle) * series

@@ -1,0 +1,47 @@
+"""Finds a kind of metric by the name under which silos send it."""
+
+from __future__ import annotations
+
+import functools
+import re
+
+from umbel.sdk.metric_kinds.base import Kind
+from umbel.sdk.metric_kinds.curves import BinaryCurve, MultiLabelCurve, OneVsRest
+from umbel.sdk.metric_kinds.layouts import MaskedLayout
+from umbel.sdk.metric_kinds.numbers import R2, Concordance, Mean, Rmse, StratifiedAuc
+from umbel.sdk.metric_kinds.ratios import ClassRatio, MultiLabelRatio
+
+KINDS: tuple[type[Kind], ...] = (
+    Mean,
+    Rmse,
+    R2,
+    Concordance,
+    StratifiedAuc,
+    ClassRatio,
+    MultiLabelRatio,
+    BinaryCurve,
+    OneVsRest,
+    MultiLabelCurve,
+)
+PLAIN = ""  # in place of a kind: a plain number, which is averaged over the silos
+
+
+def find_kind(name: str) -> Kind | None:
+    try:
+        return get_kind(name)
+    except ValueError:
+        return None
+
+
+@functools.lru_cache(maxsize=256)
+def get_kind(name: str) -> Kind:
+    """Returns the kind of this name, or raises ValueError."""
+    for kind in KINDS:
+        if match := re.fullmatch(kind.pattern, name):
+            return kind(*match.groups())
+    raise ValueError(f"{name} is not a kind of metric")
+
+
+def get_layout(name: str) -> MaskedLayout:
+    """Returns the masked layout of a kind or of `PLAIN`, or raises ValueError."""
+    return MaskedLayout(exact_numbers=1) if name == PLAIN else get_kind(name).layout

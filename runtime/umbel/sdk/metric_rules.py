@@ -1,0 +1,91 @@
+"""Checks a silo's pooled metrics against what its job allows, before any of them is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from umbel.common.subgroups import MISSING, Subgroups
+from umbel.sdk.api import Unsuitable
+from umbel.sdk.metric_kinds.registry import find_kind
+from umbel.sdk.pooled import TOO_LARGE, Pooled
+
+if TYPE_CHECKING:  # a client starts without pydantic
+    from umbel.job import FederatedJob
+
+FIELD = "spec.results.subgroups"
+
+
+@dataclass(frozen=True)
+class MetricRules:
+    """The settings of a job that decide which metrics it accepts."""
+
+    is_evaluation_job: bool = False
+    has_noise: bool = False
+    subgroups: Subgroups = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, job: FederatedJob) -> MetricRules:
+        spec = job.spec
+        has_noise = spec.privacy.differential_privacy is not None
+        return cls(spec.only_evaluates, has_noise, dict(spec.results.subgroups or {}))
+
+    def apply(self, examples: int, metrics: dict[str, float]) -> dict[str, float]:
+        """Returns the metrics as they may be sent.
+
+        Raises:
+            Unsuitable: A metric does not fit the job. The message may quote a level, and stays in the silo.
+        """
+        pooled = {name: value for name, value in metrics.items() if isinstance(value, Pooled)}
+        if not (pooled or self.subgroups):
+            return metrics
+        for name, value in pooled.items():
+            self._check_metric(name, value, examples)
+        if all(value.kind != TOO_LARGE for value in pooled.values()):
+            self._check_all_variables_used(pooled)
+        if self.is_evaluation_job:
+            return metrics
+        return metrics | {name: value.without_deviations() for name, value in pooled.items()}
+
+    def _check_metric(self, name: str, value: Pooled, examples: int) -> None:
+        if self.has_noise:
+            require_noise_support(name, value)
+        if value.subgroups and not self.is_evaluation_job:
+            raise Unsuitable(
+                f"metric {name} uses by_subgroup, which is only for jobs in which every silo has role: Evaluate; "
+                "report the overall metric here, and the subgroups in such a job afterwards"
+            )
+        for variable, levels in value.subgroups.items():
+            if variable not in self.subgroups:
+                raise Unsuitable(f"metric {name} has the variable {variable!r}; declare it with its levels in {FIELD}")
+            declared = self.subgroups[variable]
+            if undeclared := levels.keys() - {*declared, MISSING}:
+                raise Unsuitable(
+                    f"metric {name} has the level {min(undeclared)!r} of {variable}, but {FIELD} declares "
+                    f"{', '.join(declared)}; convert it to one of these or to None, or declare it"
+                )
+            rows = sum(part.rows or 0 for part in levels.values())
+            if rows > examples:
+                raise Unsuitable(
+                    f"metric {name} has {rows} rows in its subgroups, but the evaluation counts {examples} examples; "
+                    "give by_subgroup one row for each example, since the privacy threshold counts rows"
+                )
+
+    def _check_all_variables_used(self, metrics: Mapping[str, Pooled]) -> None:
+        for variable in self.subgroups:
+            if not any(variable in value.subgroups for value in metrics.values()):
+                raise Unsuitable(
+                    f"{FIELD} declares {variable}, but no declared metric uses it; give it to "
+                    "umbel.metrics.by_subgroup, with None for unknown values, or remove it"
+                )
+
+
+def require_noise_support(name: str, value: Pooled) -> None:
+    """Raises Unsuitable for a metric that a job with differential privacy cannot release."""
+    kind = find_kind(value.kind)
+    if value.subgroups or (kind and not kind.allows_noise):
+        raise Unsuitable(
+            f"metric {name}: by_subgroup, stratified_auc and multilabel=True do not work with "
+            "spec.privacy.differentialPrivacy; report a metric of one label, such as umbel.metrics.auc"
+        )

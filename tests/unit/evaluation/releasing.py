@@ -1,0 +1,102 @@
+"""Takes the silos' metrics through the real messages, sums and thresholds, to the record of an evaluation."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import numpy as np
+from manifests import job_manifest
+
+from umbel.aggregation.release import Reducer
+from umbel.client.channel.requests import EvaluationReply
+from umbel.common.subgroups import with_missing
+from umbel.core.recorder import Recorder
+from umbel.job import FederatedJob, parse, resolve
+from umbel.privacy.terms import JobTerms
+from umbel.report import records
+from umbel.report.validation.estimates import list_estimates
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+from umbel.sdk.metric_rules import MetricRules
+from umbel.sdk.reported_metrics import valid_metrics
+from umbel.secure_aggregation import census
+from umbel.secure_aggregation.evaluation_census import EvaluationCensus
+from umbel.secure_aggregation.metric_words import MetricWords
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.evaluations import metrics_of
+
+NAMES = "abcdefgh"
+
+
+class Released(NamedTuple):
+    record: records.Record
+    warnings: dict[str, str]
+    unmasked: Reducer | None  # what the server has seen under secure aggregation
+
+    def estimate(self, metric: str = "m", statistic: str = "value", subgroup: str = "") -> tuple:
+        """Returns the value and the ends of its interval."""
+        (found,) = (row for row in list_estimates(self.record) if row[:3] == (metric, statistic, subgroup))
+        return found.value, found.low, found.high
+
+    def rows(self, variable: str = "g") -> list[list[str]]:
+        return [row["levels"] for row in self.record.subgroups[variable].get("rows", ())]
+
+
+def make_job(silos: int, metrics=("m",), *, masks: str = "", role: str = "Evaluate", **spec: Any) -> FederatedJob:
+    spec = {
+        "app": {"client": "a:b"},
+        "rounds": {"total": 0 if role == "Evaluate" else 1},
+        "metrics": [{"name": name} for name in metrics],
+        "silos": [{"name": name, "dataset": "d", "role": role} for name in NAMES[:silos]],
+        **({"privacy": {"secureAggregation": masks}} if masks else {}),
+        **spec,
+    }
+    return resolve(parse(job_manifest("study", spec)))
+
+
+def to_message(job: FederatedJob, examples: int, metrics: Mapping[str, float]) -> pb.Evaluation:
+    valid, _ = valid_metrics(metrics, JobTerms.of(job).ranges, "evaluate")
+    reply = EvaluationReply.of(examples, MetricRules.of(job).apply(examples, valid))
+    pooled = {name: pb.Cells(**cells) for name, cells in reply.pooled.items()}
+    return pb.Evaluation(num_examples=examples, metrics=reply.metrics, pooled=pooled)
+
+
+def release(silos: Sequence[tuple[int, Mapping[str, float]]], **settings: Any) -> Released:
+    """With ``masks``, the silos' vectors are added without the masks, which would cancel."""
+    job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
+    terms = JobTerms.of(job)
+    received = [(count, metrics_of(to_message(job, count, metrics), terms.metrics)) for count, metrics in silos]
+    recorder = Recorder(job, frozenset(), {}, 0.0)
+    unmasked = _add_vectors(terms, received) if terms.secure_aggregation else None
+    if unmasked:
+        recorder.take_unmasked(unmasked, evaluation=True)
+    else:
+        for name, (examples, metrics) in zip(NAMES, received, strict=False):
+            recorder.add_evaluation(ev.EvaluationArrived(name, 1, 0, 1, examples, metrics))
+    record = recorder.record_of(job.spec.rounds.total, 0.0, 0.0)
+    training_silos = len(silos) - len(job.spec.test_silos)
+    values = recorder.close_evaluation(record, do.CloseEvaluation(record.round, training_silos, 0, "Same"))
+    stored = records.parse(json.loads(json.dumps(record.to_json(), allow_nan=False)))
+    return Released(stored, recorder.explain_withheld(record, values), unmasked)
+
+
+def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]]) -> Reducer:
+    extra = EvaluationCensus(terms)
+    reducers = [Reducer(terms.ranges, subgroups=with_missing(terms.subgroups)) for _ in received]
+    entries = []
+    for reducer, evaluation in zip(reducers, received, strict=True):
+        reducer.add(*evaluation)
+        entry = census.encode_entry(census.describe_metrics(reducer), terms.sent_metrics)
+        entries.append(entry.tobytes() + extra.encode(reducer).tobytes())
+    layout = MetricWords(terms.silos, terms.sent_metrics, terms.threshold, terms.min_cohort, entries, evaluation=extra)
+    total = Reducer(terms.ranges)
+    assert layout.decode(np.sum([layout.encode(one) for one in reducers], axis=0), len(reducers), total)
+    return total
+
+
+def split(measure, *arrays, silos: int = 3) -> list[tuple[int, dict[str, float]]]:
+    """Deals the rows out to the silos in blocks, and measures each block as the metric ``m``."""
+    blocks = np.array_split(np.arange(len(arrays[0])), silos)
+    return [(len(rows), {"m": measure(*(array[rows] for array in arrays))}) for rows in blocks]

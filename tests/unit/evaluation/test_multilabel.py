@@ -1,0 +1,77 @@
+"""Macro averages over labels, against scikit-learn on the pooled rows."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import numpy as np
+import pytest
+from scipy.special import expit
+from sklearn import metrics as central
+
+from umbel import metrics
+from umbel.report.metric_notes import list_caveats
+from umbel.sdk.api import Unsuitable
+from umbel.sdk.metric_rules import MetricRules
+
+from .releasing import release, split
+
+RANDOM = np.random.default_rng(0)
+LABELS = RANDOM.random((900, 5)) < [0.5, 0.2, 0.1, 0.3, 0]
+LABELS[:300, 3] = False  # the first silo lacks this label, and all lack the last one
+LOGITS = RANDOM.normal(2 * LABELS - 1)
+macro_auc = partial(metrics.auc, multilabel=True)
+with_and_without_masks = pytest.mark.parametrize("masks", ["", "Everyone"])
+
+
+@with_and_without_masks
+@pytest.mark.parametrize(
+    ("name", "outputs"),
+    [
+        *((name, scores) for name in ("auc", "average_precision") for scores in (LOGITS, expit(LOGITS))),
+        *((name, LOGITS > 0) for name in ("precision", "recall", "f1")),
+    ],
+)
+def test_the_macro_average(masks, name, outputs):
+    measure = partial(getattr(metrics, name), multilabel=True)
+    record = release(split(measure, LABELS, outputs), role="Train", masks=masks).record
+    score = central.roc_auc_score if name == "auc" else getattr(central, f"{name}_score")
+    expected = score(LABELS[:, :4], outputs[:, :4], average="macro")
+    assert record.evaluate == {"m": pytest.approx(expected, abs=1e-12 if outputs.dtype == bool else 0.001)}
+    assert record.pooled["m"].keys() == {"interval", "labels", "omittedLabels"}
+    assert "m leaves out 1 of 5 labels" in list_caveats(record)[0]
+
+
+@with_and_without_masks
+def test_silos_with_different_numbers_of_labels(masks):
+    silos = [*split(macro_auc, LABELS, LOGITS), (900, {"m": macro_auc(LABELS[:, :4], LOGITS[:, :4])})]
+    found = release(silos, role="Train", masks=masks)
+    assert not found.record.evaluate
+    assert "number of labels" in found.warnings["m"]
+
+
+@with_and_without_masks
+def test_the_size_limit(masks):
+    random = np.random.default_rng(0)
+    labels = random.random((100_000, 14)) < 0.2
+    fits = macro_auc(labels, random.normal(2 * labels - 3, 3))
+    many = np.eye(40)[random.integers(0, 40, 20_000)]
+    scores = random.dirichlet(np.full(40, 0.1), len(many))
+    small, large = (metrics.auc(many[:rows].argmax(1), scores[:rows], "macro") for rows in (50, None))
+    found = release([(100_000, {"m": fits, "n": one}) for one in (small, small, large)], role="Train", masks=masks)
+    assert found.record.evaluate == {"m": pytest.approx(fits)}
+    assert "size limit" in found.warnings["n"]
+
+
+@pytest.mark.parametrize(
+    "measure", [metrics.auc, partial(metrics.average_precision, label="macro"), partial(metrics.f1, label="macro")]
+)
+def test_rejected_input_names_the_argument(measure):
+    with pytest.raises(ValueError, match="multilabel=True"):
+        measure(LABELS, LOGITS > 0)
+
+
+@pytest.mark.parametrize("value", [macro_auc(LABELS, LOGITS), metrics.stratified_auc([], [])])
+def test_differential_privacy_rejects_the_new_kinds(value):
+    with pytest.raises(Unsuitable, match="differentialPrivacy"):
+        MetricRules(has_noise=True).apply(900, {"m": value})
