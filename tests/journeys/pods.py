@@ -112,6 +112,16 @@ class HubWithPods(Hub):
         _pull(self.node, image)
         return image
 
+    def submit(self, job: Path, out: Path) -> str:
+        """Runs `umbel submit` as the author, and returns its output."""
+        options = (
+            f'--push "$REGISTRY/{job.name}" --plain-http --builder buildah --kubeconfig {self._author} --out {out}'
+        )
+        command = f". {self._environment} && umbel submit . {options}"
+        done = subprocess.run(["sh", "-c", command], cwd=job, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr[-4000:] + self.story()
+        return done.stdout
+
     def prepare(self, manifest: Object) -> None:
         app = manifest["spec"]["app"]
         if not app:  # an analysis gets the hub's image

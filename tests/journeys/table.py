@@ -155,8 +155,12 @@ POLICY = {
     "images": ["*"],
     "namespaces": ["*"],
     "jobs": ["*"],
-    "clients": ["line_client:app", "umbel.analytics:app"],
-    "scripts": [*(f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()), "with_lora.py {data} *"],
+    "clients": ["line_client:app", "validation:*", "umbel.analytics:app"],
+    "scripts": [
+        *(f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()),
+        "with_lora.py {data} *",
+        "validation.py {data}",
+    ],
     "privacy": {"allowResultsBySilo": True},
 }
 OFFER = {"columns": ["x", "z"], "allowRoundedResults": True}

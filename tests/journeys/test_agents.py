@@ -20,7 +20,7 @@ from umbel_cluster import images
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets, handover
+from . import datasets, evaluation, handover
 from .hub_with_agents import CENTER, SERVER_ROOM, HubWithAgents, hub_without_silos
 from .place import CODE
 from .table import IMAGE, SCRIPTS, SILOS, Journey, Object, through
@@ -155,6 +155,28 @@ def test_a_silo_tries_an_analysis(place: str, request: pytest.FixtureRequest, hu
     hub.ask_agent(silo, "try", str(own_folder / "job.yaml"), *options)
     assert "About 50 rows" in (own_folder / "alone.html").read_text()
     assert not list((hub.folder / silo / "state/trials").iterdir())
+
+
+@pytest.mark.timeout(1800)  # it waits for its image
+@pytest.mark.parametrize(
+    ("code", "place"),
+    [("client", ""), ("script", "server_room"), pytest.param("script", "center", marks=pytest.mark.slurm)],
+)
+def test_an_evaluation_job(code: str, place: str, request: pytest.FixtureRequest, hub: HubWithAgents) -> None:
+    hub.silos = (*SILOS[:-1], request.getfixturevalue(place)) if place else SILOS
+    datasets.write(hub.data, hub.silos)
+    manifest = evaluation.make_manifest(code, hub.silos)
+    hub.prepare(manifest)
+    (hub.folder / "job.yaml").write_text(json.dumps(manifest))
+    assert "evaluation   auc 0." in hub.ask_agent(SILOS[0], "try", str(hub.folder / "job.yaml"), "--yes")
+    hub.apply(manifest)
+    assert hub.ending()[:3] == ("Complete", "AllRoundsCommitted", []), hub.story()
+    status = hub.job()["status"]
+    evaluation.check_estimates(hub.folder / "servers" / status["model"]["volume"] / "job/history.jsonl")
+    assert "left" not in json.dumps(status)
+    screen = hub.as_author("status", hub.name)
+    assert "Complete: the evaluation is done" in screen
+    assert "auc 0." in screen
 
 
 @pytest.mark.slurm

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from process.harness import processes
 
-from . import datasets
+from . import datasets, evaluation
 from .local import LocalRun, Simulation
 from .table import REFUSED, ROUNDS, SILOS, Journey, through
 from .travel import travel
@@ -60,3 +60,34 @@ def test_the_expected_model_is_that_of_federated_averaging(code: str, tmp_path: 
         datasets.write(simulation.data, SILOS)
         simulation.start(Journey(code, "simulate", "config", "none").uninterrupted(SILOS))
         assert simulation.ending().result["line"] == pytest.approx(line, rel=1e-5)
+
+
+@pytest.mark.parametrize(("code", "gate"), [("script", "rows.csv"), ("counting", "validation")])
+def test_an_evaluation_outlasts_its_server(code: str, gate: str, tmp_path: Path) -> None:
+    with processes() as started:
+        place = LocalRun(started, tmp_path)
+        datasets.write(place.data, SILOS)
+        with datasets.gate(place.data / SILOS[-1] / gate) as is_reached:
+            place.start(evaluation.make_manifest(code, SILOS))
+            place.until(is_reached, "the last silo at its gate")
+            place.until(lambda: place.metric("fl_silos", state="connected") >= 3, "the other silos")
+            place.kill_server()
+        assert place.ending()[:4] == ("Complete", "AllRoundsCommitted", [], None), place.story()
+    evaluation.check_estimates(place.run.path / "server/state/history.jsonl")
+
+
+@pytest.mark.parametrize("level", ["Quorum", "Everyone"])
+def test_a_silo_drops_out_of_an_evaluation(level: str, tmp_path: Path) -> None:
+    with processes() as started:
+        place = LocalRun(started, tmp_path)
+        datasets.write(place.data, SILOS)
+        datasets.spoil(place.data / SILOS[-1], "client")
+        place.start(evaluation.make_manifest("counting", SILOS, level))
+        ending = place.ending()
+    if level == "Everyone":
+        assert ending[:2] == ("Failed", "NothingEvaluated")
+        assert "only 3 of 4 silos have evaluated, and secure aggregation needs 4" in place.run.said()
+    else:
+        assert ending.outcome == "Complete"
+        assert "the results lack 1 of 4 silos" in place.run.said()
+        evaluation.check_estimates(place.run.path / "server/state/history.jsonl", silos=3)

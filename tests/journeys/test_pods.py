@@ -18,7 +18,7 @@ from commands import umbel
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets, handover
+from . import datasets, evaluation, handover
 from .cohort import run_study
 from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub_place import person
@@ -59,6 +59,28 @@ def hub(federation: HubWithPods) -> Iterator[HubWithPods]:
 @through("pods")
 def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.usefixtures("four_silos")
+def test_an_evaluation_is_submitted_to_a_silo_that_requires_masks(hub: HubWithPods, tmp_path: Path) -> None:
+    policy = {**POLICY, "privacy": {"secureAggregation": "Everyone"}}
+    hub.install_silo("strict", {"policy": policy, "datasets": {"strict": {"volumeClaim": "strict"}}})
+    hub.await_silos()
+    silos = (*SILOS[:-1], "strict")
+    datasets.write(hub.data, silos)
+    manifest = evaluation.make_manifest("script", silos)
+    hub.name = manifest["metadata"]["name"]
+    job = shutil.copytree(CODE, tmp_path / "validation")
+    (job / "job.yaml").write_text(yaml.safe_dump(manifest))
+    printed = hub.submit(job, tmp_path / "run")
+    assert "Complete: evaluated 240 examples in 4 silos" in printed
+    assert "round" not in printed
+    evaluation.check_estimates(tmp_path / "run/server/state/history.jsonl")
+    hub.as_author("model", "report", hub.name, "-o", tmp_path / "report.html", "--export", tmp_path / "results")
+    assert "under secure aggregation" in (tmp_path / "results/notes.txt").read_text("utf-8")
+    where = ("-o", tmp_path / "model", "--kubeconfig", hub.node.kubeconfig)
+    assert "without a model file" in umbel("model", "get", hub.name, *where, fails=True)
+    assert not (tmp_path / "model").exists()
 
 
 @pytest.mark.usefixtures("four_silos")
