@@ -95,6 +95,7 @@ nav:
       - train/model.md
       - train/load-a-model.md
       - train/evaluation.md
+      - train/bias.md
       - More guides:
           - train/choosing.md
           - train/scripts-on-gpus.md
@@ -187,6 +188,7 @@ nav:
       - Models and metrics:
           - reference/model-files.md
           - reference/pooled-metrics.md
+          - reference/evaluation-jobs.md
           - reference/results.md
       - Analyses:
           - reference/analysis.md

@@ -1,4 +1,4 @@
-"""The guides to a table in PyTorch and to federated evaluation run as they stand, and agree with scikit-learn."""
+"""The guide to tabular data in PyTorch runs as it stands, and agrees with scikit-learn."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ from .text import ROOT, blocks
 pytestmark = pytest.mark.frameworks
 
 TRAINING = ROOT / "docs/train/tabular.md"
-EVALUATION = ROOT / "docs/train/evaluation.md"
 FEATURES = ["age", "bmi", "depth"]
 NEW_CLINIC = re.compile(r"^ +ny +test +(?P<examples>\d+) +(?P<auc>[\d.]+)", re.MULTILINE)
 
@@ -34,16 +33,16 @@ def files_of_the_guides(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delitem(sys.modules, "train", raising=False)
     for block in (*blocks("python"), *blocks("yaml")):
-        if block.page in (TRAINING, EVALUATION):
+        if block.page == TRAINING:
             Path(block.text.splitlines()[0].removeprefix("# ")).write_text(block.text)
     yield
     sys.modules.pop("train", None)
 
 
-def run_console_block(page: Path) -> str:
-    """Runs the page's commands, and returns the output of the last one."""
+def run_console_block(number: int) -> str:
+    """Runs one block's commands, and returns the output of the last one."""
     programs = {"python": runpy.run_path, "cp": shutil.copy, "umbel": umbel}
-    (console,) = [block.text for block in blocks("console") if block.page == page]
+    console = [block.text for block in blocks("console") if block.page == TRAINING][number]
     for command in re.findall(r"^\$ (.*)", console, re.MULTILINE):
         program, *arguments = command.split()
         output = programs[program](*arguments)
@@ -60,7 +59,7 @@ def compute_logits(patients: pd.DataFrame) -> np.ndarray:
 
 
 def test_the_model_predicts_and_is_tested_at_a_new_clinic(capsys: pytest.CaptureFixture[str]) -> None:
-    assert "Complete: 10 rounds" in run_console_block(TRAINING)
+    assert "Complete: 10 rounds" in run_console_block(0)
 
     variables = runpy.run_path("predict.py")
     assert capsys.readouterr().out == "deep\n"
@@ -71,7 +70,7 @@ def test_the_model_predicts_and_is_tested_at_a_new_clinic(capsys: pytest.Capture
     patients = pd.read_csv("ny.csv")
     shallow, deep = compute_logits(patients).T
     auc = roc_auc_score(patients["pockets"] == "deep", deep - shallow)
-    for text in (run_console_block(EVALUATION), EVALUATION.read_text("utf-8")):
+    for text in (run_console_block(1), TRAINING.read_text("utf-8")):
         result = NEW_CLINIC.search(text)
         assert result is not None, text
         assert int(result["examples"]) == len(patients)
