@@ -36,10 +36,10 @@ async def read(kube: Kube, namespace: str, pod: str, container: str, command: li
                     status = json.loads(block)
                     if status.get("status") != "Success":
                         words = said.decode(errors="replace").strip() or status.get("message", "")
-                        raise ApiError(500, "CommandFailed", words)
+                        raise ApiError(status=500, reason="CommandFailed", message=words)
                     return
     except aiohttp.WSServerHandshakeError as error:
         raise ApiError(error.status, "Refused", f"exec into pod {pod}: {error.message}") from None
     except (aiohttp.ClientError, OSError) as error:
-        raise ApiError(0, "Unreachable", str(error)) from None
-    raise ApiError(0, "Unreachable", "the connection ended before the command did")
+        raise ApiError(status=0, reason="Unreachable", message=str(error)) from None
+    raise ApiError(status=0, reason="Unreachable", message="the connection ended before the command did")

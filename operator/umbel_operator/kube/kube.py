@@ -183,7 +183,7 @@ class Kube:
         """Applies the object on the server and returns it. ``force``: takes over fields that others own; without it,
         such fields raise ApiError 409. The same error is raised if ``obj`` names a uid and the existing object has
         another."""
-        return await self._apply(obj, manager, "", force=force)
+        return await self._apply(obj, manager, subresource="", force=force)
 
     async def apply_status(self, obj: Object, *, manager: str) -> Object:
         """Applies the status. Raises ApiError 404 if the object does not exist."""
@@ -288,7 +288,7 @@ class Kube:
         waited = 0.0
         while True:
             try:
-                return await self._request(method, path, body, params, content_type, accept)
+                return await self._request(method, path, body, params=params, content_type=content_type, accept=accept)
             except ApiError as error:
                 pause = pauses.after(0.0, error.retry_after or 0.0)
                 waited += pause
@@ -317,7 +317,7 @@ class Kube:
                         self._read_clock(response.headers.get("Date"))
                         text = await response.text()
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
+                raise ApiError(status=0, reason="Unreachable", message=str(error) or type(error).__name__) from None
             if response.status == 401 and attempt == 1:
                 self._connection.forget()
                 continue
@@ -341,7 +341,7 @@ class Kube:
                 async for block in answer.content.iter_any():
                     yield block
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
+            raise ApiError(status=0, reason="Unreachable", message=str(error) or type(error).__name__) from None
 
     def command(self, pod: str, container: str, namespace: str, words: Sequence[str]) -> Any:
         """Runs a command in a container. Returns a context manager for the websocket with its output."""
@@ -401,7 +401,7 @@ class Kube:
                         raise ApiError(status.get("code", 500), status.get("reason", ""), status.get("message", ""))
                     yield event["type"], event["object"]
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
+            raise ApiError(status=0, reason="Unreachable", message=str(error) or type(error).__name__) from None
 
 
 def _selectors(labels: str, name: str = "") -> dict[str, str]:

@@ -75,7 +75,7 @@ class QFedAvg(Strategy):
         else:
             sums["squares"] = scale**2
         departure = LOSS_CAP if self._q and loss / self._reference > self._cap else ""
-        return Admission(1.0, scale, sums, departure)
+        return Admission(weight=1.0, scale=scale, sums=sums, departure=departure)
 
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:
         rate = self.parameters["serverLearningRate"]

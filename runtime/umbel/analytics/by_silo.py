@@ -37,7 +37,7 @@ class _Estimate(NamedTuple):
     step: float
 
 
-SUPPRESSED = _Estimate(None, None, None, 0)
+SUPPRESSED = _Estimate(value=None, error=None, rows=None, step=0)
 
 
 def _collect_estimates(result: Mapping[str, Any]) -> dict[str, _Estimate]:

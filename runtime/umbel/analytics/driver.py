@@ -141,7 +141,7 @@ def _run_step(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[
         case Survival():
             result = (rounded_curves.survival if rounded else survival)(silos, ctx, analysis, index, step)
         case Trees():
-            return boost(silos, ctx, analysis, index, step, check)
+            return boost(silos, ctx, analysis, index=index, step=step, check=check)
         case _:
             assert_never(step)
     if not rounded:

@@ -102,12 +102,12 @@ class SiloRow:
         fields = given if isinstance(given, Mapping) else {}
         failure = _one_of(REASONS, fields.get("failure"))
         return cls(
-            bounded(fields.get("name"), LONGEST_NAME),
-            _one_of(STATES, fields.get("state")) or UNKNOWN,
-            failure,
-            bounded(fields.get("exception")) if failure else "",
-            _one_of(ROUNDS, fields.get("rounds")),
-            bounded(fields.get("reason")),
+            name=bounded(fields.get("name"), LONGEST_NAME),
+            state=_one_of(STATES, fields.get("state")) or UNKNOWN,
+            failure=failure,
+            exception=bounded(fields.get("exception")) if failure else "",
+            rounds=_one_of(ROUNDS, fields.get("rounds")),
+            reason=bounded(fields.get("reason")),
         )
 
     def as_json(self) -> dict[str, str]:

@@ -147,7 +147,7 @@ async def finishes(scenario: Scenario) -> None:
 async def ends(scenario: Scenario) -> None:
     """ends without a model if the job has Failed"""
     session = await scenario.join()
-    session.send(messages.finished("Failed", TOO_MANY_ABANDONED, 0, ""))
+    session.send(messages.finished("Failed", TOO_MANY_ABANDONED, version=0, digest=""))
     session.end()
     await _exit_code(scenario)
     if scenario.server.fetches:

@@ -169,7 +169,7 @@ class PlayedServer:
     def unreadable(self, silo: str, *, cut_off: bool = False) -> None:
         """An upload without a header counts as an update without data."""
         with contextlib.suppress(RuntimeError):
-            self.updates.put_nowait(ReceivedUpdate(pb.UpdateHeader(), b"", False))
+            self.updates.put_nowait(ReceivedUpdate(pb.UpdateHeader(), data=b"", whole=False))
 
     def turned_away(self) -> None:
         pass

@@ -74,13 +74,20 @@ async def run(
         raise CliError("there are no checks of a client that answers questions; use a job that trains")
     start = await starting_state(job, CheckpointStore(folder / "checkpoints", UID), [str(source)], [source])
     half = max(1, start.model.nbytes // 2)  # a download can only break off between two frames
-    model = frames.broadcast(0, start.model, min(half, frames.FRAME_BYTES))
+    model = frames.broadcast(version=0, model=start.model, frame_bytes=min(half, frames.FRAME_BYTES))
     strategy = strategy_of(job)
     if isinstance(strategy, Algorithm):
         name = job.spec.strategy.name
         raise CliError(f"spec.strategy.name: there are no checks of the client-side logic of {name}; use FedAvg here")
     config = job.spec.settings().of(candidate.silo)
-    subject = Subject(job.over(candidate.scheme), strategy, start.down, start.up, start.model, config)
+    subject = Subject(
+        job=job.over(candidate.scheme),
+        strategy=strategy,
+        down=start.down,
+        up=start.up,
+        model=start.model,
+        config=config,
+    )
     turns = asyncio.Semaphore(candidate.at_once)
 
     async def in_turn(name: str) -> Result:
@@ -104,7 +111,7 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
             await check.play(scenario)
     except ClientFault as fault:
         return Result(name, check.promise, f"{fault} (its output: {folder / name / 'output'})")
-    return Result(name, check.promise, "", scenario.note)
+    return Result(name, check.promise, fault="", note=scenario.note)
 
 
 @contextlib.asynccontextmanager
@@ -118,9 +125,11 @@ async def _scenario(
     pool = subject.job.spec.pool
     own = pki.silo_id(pki.TRUST_DOMAIN, of.silo) if pool is None else pki.pool_id(pki.TRUST_DOMAIN, pool.name)
     ca.issue(folder / "client", own)
-    credentials = _server_credentials(folder, ca, metadata.namespace, metadata.name, name, wrong)
+    credentials = _server_credentials(folder, ca, metadata.namespace, job=metadata.name, name=name, wrong=wrong)
     server = PlayedServer(UID, model)
-    limits = Limits(1, pki.TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
+    limits = Limits(
+        members=1, trust_domain=pki.TRUST_DOMAIN, round_timeout_seconds=subject.job.spec.rounds.timeout_seconds
+    )
     listener = await listeners.listen(of.scheme, server, credentials, limits)
     (folder / "state").mkdir()
     values = (

@@ -146,9 +146,18 @@ class Scenario:
             raise ClientFault(f"protocol_versions in Hello is {list(hello.protocol_versions)}, without 1")
         layouts = (of.down, of.up)
         session.send(
-            messages.welcome(version, of.job, UID, epoch, of.config, layouts, of.strategy.scalars, hello.features)
+            messages.welcome(
+                version,
+                of.job,
+                uid=UID,
+                epoch=epoch,
+                config=of.config,
+                layouts=layouts,
+                scalars=of.strategy.scalars,
+                features=hello.features,
+            )
         )
-        declared = (await self.message(session, "declare", 600)).declare.num_examples
+        declared = (await self.message(session, "declare", seconds=600)).declare.num_examples
         if not 1 <= declared <= of.job.spec.limits.max_examples:
             raise ClientFault(f"num_examples in Declare is {declared}")
         return session
@@ -166,7 +175,15 @@ class Scenario:
         """Send a task. Without ``seconds``, its deadline is far away. ``mu``: it is one of FedProx."""
         of = self._subject
         left = seconds or 10 * self.patience
-        action = do.SendTask("", 0, round, 1, evaluation, left, min(GRACE_SECONDS, left / 2))
+        action = do.SendTask(
+            silo="",
+            session=0,
+            round=round,
+            attempt=1,
+            evaluation=evaluation,
+            seconds_left=left,
+            grace_seconds=min(GRACE_SECONDS, left / 2),
+        )
         message = messages.task(action, of.job, epoch, of.strategy, self.server.model.digest.hex())
         if mu is not None:
             message.task.strategy = "FedProx"
@@ -174,10 +191,12 @@ class Scenario:
         session.send(message)
 
     def wrap_up(self, session: PlayedSession, round: int) -> None:
-        session.send(messages.wrap_up(do.SendWrapUp("", 0, round, 1, GRACE_SECONDS)))
+        session.send(
+            messages.wrap_up(do.SendWrapUp(silo="", session=0, round=round, attempt=1, seconds_left=GRACE_SECONDS))
+        )
 
     def cancel(self, session: PlayedSession, round: int) -> None:
-        session.send(messages.cancel(do.SendCancel("", 0, round, 1, False)))
+        session.send(messages.cancel(do.SendCancel(silo="", session=0, round=round, attempt=1, evaluation=False)))
 
     async def round(self, session: PlayedSession, round: int, *, late: int = 0) -> None:
         """Send a task, and accept its update. ``late``: as for `update`."""
@@ -185,7 +204,7 @@ class Scenario:
         (await self.update(session, round, late=late)).answer.set_result(ACCEPTED)
 
     def finished(self) -> pb.ServerMessage:
-        return messages.finished("Complete", ALL_ROUNDS_COMMITTED, 1, self.server.model.digest.hex())
+        return messages.finished("Complete", ALL_ROUNDS_COMMITTED, version=1, digest=self.server.model.digest.hex())
 
     def far_model(self, update: ReceivedUpdate) -> NDArray[np.uint8]:
         """Returns a model that is not zero, and from which a client has much to learn: the first one moved against the

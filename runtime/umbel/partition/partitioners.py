@@ -31,9 +31,9 @@ def iid(data: Sized, parts: int, *, seed: int = 0) -> Partition:
         [25, 25, 25, 25]
     """
     rows = length(data)
-    parts = whole("parts", parts, 1)
+    parts = whole("parts", parts, least=1)
     draw = _random(seed)
-    enough(rows, parts, 1, "use fewer parts")
+    enough(rows, parts, each=1, remedy="use fewer parts")
     return Partition(_shuffled(rows, draw), _even(rows, parts))
 
 
@@ -52,10 +52,10 @@ def quantity_skew(data: Sized, parts: int, *, alpha: float, minimum: int = 1, se
         [63, 8, 24, 5]
     """
     rows = length(data)
-    parts = whole("parts", parts, 1)
+    parts = whole("parts", parts, least=1)
     draw = _random(seed)
     alpha = concentration(alpha)
-    minimum = whole("minimum", minimum, 0)
+    minimum = whole("minimum", minimum, least=0)
     enough(rows, parts, minimum, "use fewer parts or a smaller minimum")
     (more,) = _proportional(np.array([rows - parts * minimum]), parts, alpha, draw)
     return Partition(_shuffled(rows, draw), minimum + more)
@@ -79,10 +79,10 @@ def dirichlet(labels: ArrayLike, parts: int, *, alpha: float, minimum: int = 1, 
         [[0, 32, 72], [43, 1, 0], [57, 67, 28]]
     """
     numbers, _ = numbered("labels", labels)
-    parts = whole("parts", parts, 1)
+    parts = whole("parts", parts, least=1)
     draw = _random(seed)
     alpha = concentration(alpha)
-    minimum = whole("minimum", minimum, 0)
+    minimum = whole("minimum", minimum, least=0)
     enough(len(numbers), parts, minimum, "use fewer parts or a smaller minimum")
     available = np.bincount(numbers)
     for _ in range(DRAWS):
@@ -117,8 +117,8 @@ def shards(labels: ArrayLike, parts: int, *, per_part: int = 2, seed: int = 0) -
         [2, 2, 2, 2, 2]
     """
     numbers, _ = numbered("labels", labels)
-    parts = whole("parts", parts, 1)
-    per_part = whole("per_part", per_part, 1)
+    parts = whole("parts", parts, least=1)
+    per_part = whole("per_part", per_part, least=1)
     draw = _random(seed)
     enough(len(numbers), parts, per_part, "use fewer parts or a smaller per_part")
     count = parts * per_part
@@ -141,7 +141,7 @@ def natural_key(keys: ArrayLike, parts: int | None = None) -> Partition:
         [[1], [0, 2], [3]]
     """
     numbers, distinct = numbered("keys", keys)
-    count = len(distinct) if parts is None else whole("parts", parts, 1)
+    count = len(distinct) if parts is None else whole("parts", parts, least=1)
     if count > len(distinct):
         raise PartitionError(f"parts must be at most {len(distinct):,}, the number of different keys, not {count:,}")
     owners = numbers % count
@@ -149,7 +149,7 @@ def natural_key(keys: ArrayLike, parts: int | None = None) -> Partition:
 
 
 def _random(seed: int) -> RandomState:
-    return RandomState(whole("seed", seed, 0, 2**32 - 1))
+    return RandomState(whole("seed", seed, least=0, most=2**32 - 1))
 
 
 def _shuffled(count: int, draw: RandomState) -> Whole:

@@ -78,7 +78,7 @@ class Partition:
         """
         numbers, names = self._numbered(labels)
         tested = _numbered_like(names, test_labels)
-        draw = np.random.RandomState(whole("seed", seed, 0, 2**32 - 1))
+        draw = np.random.RandomState(whole("seed", seed, least=0, most=2**32 - 1))
         here = np.bincount(numbers)
         there = np.bincount(tested, minlength=len(names))
         by_label = np.arange(len(self)).repeat(self.sizes)[np.argsort(numbers[self._rows], kind="stable")]

@@ -81,7 +81,7 @@ def _calibrate_to_budget(terms: NoiseTerms, rate: float, steps: int) -> NoiseSch
     if plan.evaluations:
         # Releases with Gaussian noise add up to one such release. Without sampling, its two distributions are equal.
         metrics_multiplier = terms.allowance.part(plan.evaluation * plan.evaluations).noise_multiplier
-        metrics_loss, _ = sampled_gaussian(grid, 1.0, metrics_multiplier)
+        metrics_loss, _ = sampled_gaussian(grid, rate=1.0, multiplier=metrics_multiplier)
 
     def keeps_budget(multiplier: float) -> bool:
         # δ has to hold both for removing a unit and for adding one.

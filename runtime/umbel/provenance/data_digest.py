@@ -85,7 +85,7 @@ def _digest_path(path: str) -> DataDigest:
     elif status.st_size <= MAX_CONTENT_BYTES:
         return DataDigest(f"sha256:{_hash_file(path)}", CONTENT)
     else:
-        entries = [_DatasetEntry("", path, status.st_size)]
+        entries = [_DatasetEntry(name="", path=path, size=status.st_size)]
     if len(entries) > MAX_ENTRIES:
         return DataDigest(None, none_because=f"the dataset has more than {MAX_ENTRIES:,} entries")
     # A folder with only a database's socket would have the same digest whatever the rows are.

@@ -66,9 +66,8 @@ class AnswerHandler:
         trained = received.trained
         examined = received.examined[place]
         if place in trained.failed:
-            return self._feed(
-                ev.Declined(silo, *attempt, False, self._why_declined(silo, TRAINING, trained.failed[place]))
-            )
+            reason = self._why_declined(silo, TRAINING, trained.failed[place])
+            return self._feed(ev.Declined(silo, *attempt, evaluation=False, reason=reason))
         self._network.sent += 1
         scalars = trained.scalars[place]
         fault = (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault
@@ -83,25 +82,27 @@ class AnswerHandler:
         if best_round and self._has_masks:
             best_round = disclose_under_masks(best_round, by_trainer=notes.by_trainer)
         event = ev.UpdateArrived(
-            silo,
-            EPOCH,
-            task.round,
-            task.attempt,
-            done,
-            planned,
-            gradients,
-            examined.norm,
-            scalars,
-            notes.cut_short,
-            notes.resumed,
-            notes.closing,
+            silo=silo,
+            epoch=EPOCH,
+            round=task.round,
+            attempt=task.attempt,
+            steps_done=done,
+            steps_planned=planned,
+            gradients=gradients,
+            norm=examined.norm,
+            scalars=scalars,
+            cut_short=notes.cut_short,
+            resumed=notes.resumed,
+            closing=notes.closing,
             columns=notes.columns,
             best_round=best_round,
             by_trainer=notes.by_trainer,
             restored_round=0 if self._has_masks else notes.restored_round,  # it may depend on the silo's rows
         )
         self.arriving = trained.states[place]
-        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies)
+        arrival = Arrival(
+            event, received.replies[place], buffer_values=True, errors=received.errors[place], batch=received.replies
+        )
         refusal = self._coordinator.take_update(arrival)
         if refusal:
             self._refused(silo, "update", refusal.reason)
@@ -111,17 +112,30 @@ class AnswerHandler:
     ) -> Mapping[str, float] | None:
         """Tell the engine what a client has measured, or its fault. Returns the metrics if they were accepted."""
         if isinstance(found, FailedCall):
-            self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, found)))
+            self._feed(
+                ev.Declined(silo, round, attempt, evaluation=True, reason=self._why_declined(silo, EVALUATION, found))
+            )
             return None
         for remark in found.remarks:
             self._complain(remark)
         if found.examples < self._min_examples:
             too_small = FailedCall(too_few_for_results(self._min_examples))
-            self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, EVALUATION, too_small)))
+            self._feed(
+                ev.Declined(
+                    silo, round, attempt, evaluation=True, reason=self._why_declined(silo, EVALUATION, too_small)
+                )
+            )
             return None
         baselines = tuple(self._select_baselines(silo, round, found).items())
         event = ev.EvaluationArrived(
-            silo, EPOCH, round, attempt, found.examples, found.metrics, found.columns, baselines
+            silo=silo,
+            epoch=EPOCH,
+            round=round,
+            attempt=attempt,
+            examples=found.examples,
+            metrics=found.metrics,
+            columns=found.columns,
+            baselines=baselines,
         )
         refusal = self._coordinator.take_evaluation(event)
         if refusal:
@@ -134,7 +148,9 @@ class AnswerHandler:
         results = plan.job.spec.results
         if not results.compare_with:
             return {}
-        current = describe_evaluation("", measured.examples, measured.metrics, self._min_examples)
+        current = describe_evaluation(
+            data="", examples=measured.examples, metrics=measured.metrics, min_examples=self._min_examples
+        )
         if round == 0 and INITIAL in results.compare_with:
             self.initial[silo] = current
         baselines = {INITIAL: self.initial[silo]} if silo in self.initial else {}

@@ -66,24 +66,37 @@ class Baseline(ABC):
         total = self.plan.job.spec.rounds.total
         outcome = self.end.outcome if self.end else ""
         by = self.trained_by
-        return View(outcome or "Training", min(self.version + 1, total), 1, total, by, by, by, None, "", "")
+        return View(
+            phase=outcome or "Training",
+            round=min(self.version + 1, total),
+            attempt=1,
+            total=total,
+            invited=by,
+            connected=by,
+            members=by,
+            seconds_left=None,
+            reason="",
+            message="",
+        )
 
     def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
         total = self.plan.job.spec.rounds.total
         every = self.plan.job.spec.evaluation.every_rounds
         if (self.plan.job.spec.evaluation.initial or self.plan.job.spec.only_evaluates) and self.version == 0:
-            record = RoundRecord(0, 0, self.now, outcome="Committed", is_initial=True)
+            record = RoundRecord(round=0, attempt=0, started=self.now, outcome="Committed", is_initial=True)
             self._evaluate(record)
             self._validated.clear()  # it must not stand in for a later validation that a script leaves out
             yield record
         while self.version < total:
-            record = RoundRecord(self.version + 1, 1, self.now, outcome="Committed", mark=self.now)
+            record = RoundRecord(self.version + 1, attempt=1, started=self.now, outcome="Committed", mark=self.now)
             trainers = self._train(record.round)
             if not trainers and self.trained_by:
-                self.end = do.Finish("Complete", SCRIPTS_ENDED, "")
+                self.end = do.Finish("Complete", SCRIPTS_ENDED, message="")
                 return
             self.version = record.round
-            record.counts = RoundOutcomes(trainers, trainers, 0, 0, {}, 0, 0)
+            record.counts = RoundOutcomes(
+                invited=trainers, full=trainers, partial=0, declined=0, rejected={}, timed_out=0, lost=0
+            )
             seconds = self.seconds()
             record.seconds["train"] = max(seconds, default=0.0)
             record.client_seconds = sum(seconds)
@@ -95,7 +108,7 @@ class Baseline(ABC):
             yield record
             if save:
                 save(self._snapshot)
-        self.end = do.Finish("Complete", ALL_ROUNDS_COMMITTED, "")
+        self.end = do.Finish("Complete", ALL_ROUNDS_COMMITTED, message="")
 
     def _snapshot(self) -> Snapshot:
         values = {"clock": self.now, "round": self.version, "best": self.best}
@@ -112,13 +125,13 @@ class Baseline(ABC):
         trainers = self.trained_by
         works = (
             TaskBatch(
-                self.start_of(silos),
-                self.version,
-                round,
-                silos,
-                [1.0] * len(silos),
-                self.parameters,
-                self.states(silos),
+                model=self.start_of(silos),
+                version=self.version,
+                round=round,
+                silos=silos,
+                shares=[1.0] * len(silos),
+                parameters=self.parameters,
+                states=self.states(silos),
             )
             for silos in self._batches(self.trainers())
         )

@@ -35,7 +35,7 @@ class BatchedClients(OneByOne):
         self._many = app
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        nothing = TaskBatch(np.empty(0, np.uint8), 0, 0, silos)
+        nothing = TaskBatch(np.empty(0, np.uint8), version=0, round=0, silos=silos)
         counts = np.asarray(self._call("num_examples_many", self._cohort(nothing, self.job.parameters)))
         if counts.shape != (len(silos),) or counts.dtype.kind not in "iu":
             raise ClientError("`num_examples_many` must return one integer for each client")
@@ -69,7 +69,15 @@ class BatchedClients(OneByOne):
                 {**state, **{name: rows[n, ...] for name, rows in private.items()}} for n, state in enumerate(states)
             ]
         uncorrected = dict.fromkeys(range(count), additions.uncorrected) if additions.uncorrected else {}
-        return TrainedBatch(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
+        return TrainedBatch(
+            models=models,
+            done=done,
+            planned=planned,
+            scalars=metrics,
+            gradients=[False] * count,
+            states=states,
+            uncorrected=uncorrected,
+        )
 
     def _copy_back(self, returned: Mapping[str, Any], into: Mapping[str, Any]) -> None:
         """Copy the returned parameters into the models, except those that were trained in place."""

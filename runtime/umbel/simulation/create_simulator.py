@@ -59,7 +59,7 @@ def create_simulator(
         _check_job(app, plan, found, made=bool(own))
     else:
         made = _made(app, plan)
-        _check_job(app, plan, None, made=True)
+        _check_job(app, plan, file=None, made=True)
         found = initial_model.LoadedModel(made.arrays, made.buffers, made.frozen, settings=made.settings)
         own = made.arrays
     private = {name: array.copy() for name, array in own.items() if matches(name, local)}
@@ -73,7 +73,15 @@ def create_simulator(
         plan = replace(plan, folder=folder / "silos")
 
     ranges = {metric.name: metric.range for metric in spec.metrics}
-    job = JoinedJob("", spec.seed, {}, layout, tuple(local), ranges, parameters=dict(spec.strategy.parameters))
+    job = JoinedJob(
+        uid="",
+        seed=spec.seed,
+        config={},
+        model=layout,
+        local_parameters=tuple(local),
+        ranges=ranges,
+        parameters=dict(spec.strategy.parameters),
+    )
     job = replace(job, starts_from_file=spec.model.initial.uri is not None)
     job = replace(job, metric_rules=MetricRules.of(plan.job))
 
@@ -94,7 +102,9 @@ def create_simulator(
         _check_dp_sgd(app, plan, job)
     if server.noise is not None:
         complain(NOT_PRIVATE)
-    return Simulator(plan, clients(job), server, store, complain, found.columns)
+    return Simulator(
+        plan=plan, clients=clients(job), server=server, store=store, complain=complain, columns=found.columns
+    )
 
 
 def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
@@ -150,7 +160,15 @@ def _federated(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> Joi
 
 def _after_dry_run(clients: OneByOne | RemoteClients, model: Bytes, private: State) -> Clients:
     """Gives the first client a dry run. It gets the model as a row, which no process keeps for later work."""
-    work = TaskBatch(model[None], 0, 1, [clients.plan.name(0)], [1.0], clients.job.parameters, [private])
+    work = TaskBatch(
+        model=model[None],
+        version=0,
+        round=1,
+        silos=[clients.plan.name(0)],
+        shares=[1.0],
+        parameters=clients.job.parameters,
+        states=[private],
+    )
     try:
         clients.partitions = dry_run(clients, work) if isinstance(clients, OneByOne) else clients.dry_run(work)
     except BaseException:

@@ -53,7 +53,7 @@ def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) ->
         sums = releaser.reducer()
         examples = answer.examples
         sums.add(examples, answer.metrics)
-        released = releaser.release("evaluate", 0, sums)
+        released = releaser.release("evaluate", version=0, reducer=sums)
         for name in released.clipped:
             complain(f"{TEST}: {name} is outside its range in spec.metrics, and counts as the nearest end")
         for name, value in released.values.items():

@@ -61,7 +61,7 @@ class ExampleCounter:
             if not self._needs_seeds:
                 return counts
         counts = []
-        for silo, seeds in zip(silos, seeds_of(self._seed, 0, silos), strict=True):
+        for silo, seeds in zip(silos, seeds_of(self._seed, round_=0, silos=silos), strict=True):
             seed_each(*seeds)
             counts += [self._count(silo)] if self._needs_seeds or self._watched >= WATCHED else self._watch([silo])
         return counts
@@ -121,7 +121,7 @@ class OneByOne(Clients, Caller):
         new = silo not in self._copies
         app = self._app(silo)
         if new and self._counts_first:
-            seed_globals(self.job.seed, 0, silo)
+            seed_globals(self.job.seed, round_=0, silo=silo)
             app.num_examples(self._make_counting_context(silo))
             self._counts_first = not is_untouched(app, self.app)
         return app

@@ -170,7 +170,14 @@ def _answer_from_json(work: TaskBatch, data: Mapping[str, Any], arrays: Mapping[
     (done, planned) = data["steps"]
     replies = arrays[f"reply/{silo}"][np.newaxis]
     state = from_bytes(arrays[f"state/{silo}"].tobytes())
-    trained = TrainedBatch(replies, [done], [planned], [data["scalars"]], [data["gradients"]], [state])
+    trained = TrainedBatch(
+        models=replies,
+        done=[done],
+        planned=[planned],
+        scalars=[data["scalars"]],
+        gradients=[data["gradients"]],
+        states=[state],
+    )
     trained.failed = {} if data["failure"] is None else {0: FailedCall(data["failure"])}
     trained.notes = {0: TrainingNotes(cut_short=data["cutShort"], columns=tuple(data.get("columns", ())))}
     return ReceivedReplies(work, trained, replies, [ValueCheck(data["norm"], data["fault"])], [data["codecErrors"]])

@@ -86,7 +86,7 @@ class ScriptedSilos(OneByOne):
             work = self._participant.personalize(newest_for(silo))
             try:
                 counter = StepCounter()
-                app.finished(*self.make_arguments(work, 0, counter))
+                app.finished(*self.make_arguments(work, index=0, counter=counter))
             except ScriptFailed as error:  # a quorum has finished, or the job would not be complete
                 complain(f"{silo}: {error}")
             except Unsupported as error:

@@ -309,7 +309,16 @@ def _plan(job: FederatedJob, settings: SimulationSettings, given: Spec) -> Simul
     job = job.model_copy(update={"spec": spec.model_copy(update=changed)}).over()
     evaluators = settings.evaluators or len(silos) or min(max(cohort, privacy.min_cohort), population)
     dataset = (settings.dataset or "").replace(POPULATION, str(population))
-    return SimulationPlan(job, population, evaluators, settings.device, dataset, silos, tuple(silos), settings)
+    return SimulationPlan(
+        job=job,
+        population=population,
+        evaluators=evaluators,
+        device=settings.device,
+        dataset=dataset,
+        silos=silos,
+        names=tuple(silos),
+        settings=settings,
+    )
 
 
 def _misfits(plan: SimulationPlan) -> Iterator[Fault]:

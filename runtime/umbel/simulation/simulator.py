@@ -114,7 +114,12 @@ class Simulator:
         self._engine = self._coordinator.engine
         self._feed = self._coordinator.handle
         self._answers = AnswerHandler(
-            self._coordinator, self._server, self._network, self.clients, self.silos, self._complain
+            coordinator=self._coordinator,
+            server=self._server,
+            network=self._network,
+            clients=self.clients,
+            silos=self.silos,
+            complain=self._complain,
         )
 
     def view(self) -> View:
@@ -199,7 +204,16 @@ class Simulator:
         strategy = self._server.strategy
         states = self._store.of(silos)
         loss = TRAINING_LOSS in strategy.scalars
-        return TaskBatch(task.model, task.version, task.round, silos, shares, strategy.parameters, states, loss)
+        return TaskBatch(
+            model=task.model,
+            version=task.version,
+            round=task.round,
+            silos=silos,
+            shares=shares,
+            parameters=strategy.parameters,
+            states=states,
+            training_loss=loss,
+        )
 
     def _receive(self, works: Iterable[TaskBatch]) -> Generator[ReceivedReplies, None, None]:
         with contextlib.closing(self.clients.train_each(works)) as results:
@@ -241,7 +255,16 @@ class Simulator:
         batches = ([task.silo for task in tasks[start : start + size]] for start in range(0, len(tasks), size))
         parameters = self._server.strategy.parameters
         works = (
-            TaskBatch(self._received, round, round, silos, (), parameters, self._store.of(silos)) for silos in batches
+            TaskBatch(
+                model=self._received,
+                version=round,
+                round=round,
+                silos=silos,
+                shares=(),
+                parameters=parameters,
+                states=self._store.of(silos),
+            )
+            for silos in batches
         )
         test_silos = self.clients.plan.job.spec.test_silos
         for work, answers in self.clients.evaluate_each(works):
@@ -253,14 +276,30 @@ class Simulator:
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating the newest model on the central test set."""
         parameters = self._server.strategy.parameters
-        yield TaskBatch(self._received, self.version, self.version, [TEST], (), parameters, central=True)
+        yield TaskBatch(
+            model=self._received,
+            version=self.version,
+            round=self.version,
+            silos=[TEST],
+            shares=(),
+            parameters=parameters,
+            central=True,
+        )
 
     def newest_for(self, silo: str) -> TaskBatch:
         """Returns the exact newest model together with one client's state."""
         broadcast = self._received.copy()
         parameters = self._server.strategy.parameters
         self._server.query.model_in(broadcast)[:] = self.model
-        return TaskBatch(broadcast, self.version, self.version, [silo], (), parameters, self._store.of([silo]))
+        return TaskBatch(
+            model=broadcast,
+            version=self.version,
+            round=self.version,
+            silos=[silo],
+            shares=(),
+            parameters=parameters,
+            states=self._store.of([silo]),
+        )
 
     # ---- the host
 

@@ -44,7 +44,7 @@ def _evaluate_at_sites(simulator: Simulator | Baseline, complain: Callable[[str]
             releaser = Releaser(ranges, floors)
             sums = releaser.reducer()
             sums.add(answer.examples, answer.metrics)
-            sites[work.silos[0]] = dict(releaser.release("evaluate", 0, sums).values)
+            sites[work.silos[0]] = dict(releaser.release("evaluate", version=0, reducer=sums).values)
     return found
 
 

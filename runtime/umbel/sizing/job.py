@@ -164,7 +164,14 @@ class _ArraySizes:
         down = self.encoded_model or self.model
         first_extra = max(0, self.model - down) if self.by_differences else 0
         return Transfers(
-            down, self.model, self.sent, at_once, self.updates, usual_at_once, spare.limit_for_all, first_extra
+            down=down,
+            exact=self.model,
+            up=self.sent,
+            at_once=at_once,
+            updates=self.updates,
+            usual_at_once=usual_at_once,
+            limit_for_all=spare.limit_for_all,
+            first_extra=first_extra,
         )
 
     def _uploads_at_once(self, upload_bytes: int | None) -> int:

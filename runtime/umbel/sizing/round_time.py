@@ -78,7 +78,7 @@ def estimate_round_time(work: RoundWork, links: float, upload: float, *, has_num
         (work.state_vectors, STRATEGY_VECTOR),
         (1, ENCODE_MODEL.get(work.model_codec, FREE)),
     ]
-    masks = work.masks * seconds(MASK, False)
+    masks = work.masks * seconds(MASK, fuses=False)
     return RoundTime(
         links=links,
         silo_codecs=masks + sum(times * seconds(cost, work.silo_fuses) for times, cost in in_silo),

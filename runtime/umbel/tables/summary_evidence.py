@@ -98,7 +98,15 @@ class ColumnHistory:
         highest = tuple(map(max, self.highest, *quartiles))
         low = min(self.low, numbers[0])
         high = max(self.high, numbers[-1])
-        return ColumnHistory(count, self.mean + shift * added / count, squares, low, high, lowest, highest)
+        return ColumnHistory(
+            count=count,
+            mean=self.mean + shift * added / count,
+            squares=squares,
+            low=low,
+            high=high,
+            lowest=lowest,
+            highest=highest,
+        )
 
     def matches(self, value: float, recent: NDArray[Any]) -> Iterator[tuple[str, float]]:
         """Yields each statistic that rounds to ``value``, with the chance that a record has such a value."""

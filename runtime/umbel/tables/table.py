@@ -300,7 +300,7 @@ def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> Tab
 def marks_of(path: Path, source: TableFile, settings: TableSettings, numeric: Sequence[str] = ()) -> DecimalMarks:
     if isinstance(source, TextFile | TextParts | Workbook):  # the wanted columns have told which row is the header
         return DecimalMarks(source, source.with_all_columns, settings.decimal, numeric)
-    return DecimalMarks(source, lambda: source_of(path, (), settings), settings.decimal, numeric)
+    return DecimalMarks(source, lambda: source_of(path, wanted=(), settings=settings), settings.decimal, numeric)
 
 
 @contextlib.contextmanager

@@ -168,7 +168,7 @@ def pieces(codec: str, layout: Layout) -> Iterator[Piece]:
         while remaining := region.count - start:
             # A rest that is too short for a block of its own stays in the last piece.
             count = remaining if remaining < usual_count + MIN_BLOCK else usual_count
-            part = Region(region.dtype, region.buffer, 0, count)
+            part = Region(region.dtype, region.buffer, start=0, count=count)
             length = _encoded_bytes(codec, part) if is_encoded else _raw_bytes(part)
             yield Piece(region, slice(start, start + count), slice(offset, offset + length), is_encoded)
             start += count

@@ -87,7 +87,7 @@ def judge(
         _judge_secrets(report, promises, leaked_variables, added_variables),
         *_judge_user(report),
         _judge_limit("memory", round(report.memory / MIB), promises.memory / MIB, " MiB", promises.engine),
-        _judge_limit("CPUs", report.cpus, promises.cpus, "", promises.engine),
+        _judge_limit("CPUs", report.cpus, promises.cpus, unit="", engine=promises.engine),
         _judge_gpus(report, promises.gpus),
         *_list_mounts(report),
         Finding("variables", "listed", ", ".join(report.variables)),

@@ -72,7 +72,9 @@ def with_empty_snapshot(site: SiteFile, dataset: str, parent: Path) -> SiteFile:
     path.parent.mkdir(mode=0o700)
     path.touch()
     path.chmod(0o644)
-    return snapshot_state.with_snapshot(site, dataset, TakenSnapshot(path.name, "", 0, "", ""), path=str(path))
+    return snapshot_state.with_snapshot(
+        site, dataset, TakenSnapshot(path.name, digest="", rows=0, taken_at="", query_digest=""), path=str(path)
+    )
 
 
 def observe_snapshot(parent: Path) -> SnapshotState | None:

@@ -119,7 +119,7 @@ def started(keys: Keys, overlap: float, now: float, to: Keys | None = None) -> K
     if following.key == keys.key:
         raise ValueError("the hub has this key already; `umbel hub ca restore` takes a renewed certificate for it")
     bundle = chain.of(keys.ca()) + following.bundle
-    return Keys(bundle, keys.key, following.key, "Trusting", now, overlap)
+    return Keys(bundle=bundle, key=keys.key, next_key=following.key, phase="Trusting", since=now, overlap=overlap)
 
 
 def next_phase(keys: Keys, now: float) -> Keys | None:
@@ -131,7 +131,7 @@ def next_phase(keys: Keys, now: float) -> Keys | None:
     old = keys.ca()
     new_one = pki.Authority.from_pem(keys.bundle, keys.next_key)
     bundle = chain.of(new_one) + chain.of(old)
-    return Keys(bundle, keys.next_key, b"", "Signing", now, keys.overlap)
+    return Keys(bundle=bundle, key=keys.next_key, next_key=b"", phase="Signing", since=now, overlap=keys.overlap)
 
 
 def backup_of(keys: Keys) -> bytes:

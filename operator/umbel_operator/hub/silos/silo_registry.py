@@ -204,4 +204,4 @@ def _ready(item: Object, heartbeat: float | None, now: float) -> Condition:
         return Condition(
             "Ready", "Unknown", "AgentSilent", "its agent does not report; its clients may or may not be running"
         )
-    return Condition("Ready", "True", "AgentAlive", "")
+    return Condition("Ready", "True", "AgentAlive", message="")

@@ -48,7 +48,8 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     earlier = ctx.state.get(TABLES, {})
     tables = LinkedTables(least, earlier.get(population, ()))
     result["columns"] = [
-        _column(ctx, layout, tables, name, found, numbers.get(name), percents) for name in analysis.described(step)
+        _column(ctx, layout, tables, name=name, found=found, numbers=numbers.get(name), percents=percents)
+        for name in analysis.described(step)
     ]
     for column in result["columns"] if step.by else ():
         column |= compare_groups(column, tests=bool(step.tests))

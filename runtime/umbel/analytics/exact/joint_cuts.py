@@ -73,7 +73,7 @@ class JointCuts:
         """Returns how much lower and how much higher this count could be, for all that a reader knows."""
         key = (group, kind, time)
         if key not in self._solved:
-            cells = self._cut_off(group, kind, time, -1)
+            cells = self._cut_off(group, kind, time, step=-1)
             self._solved[key] = self._margins(cells) if cells.any() else (0, 0)
         return self._solved[key]
 

@@ -50,7 +50,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         check.terms(weighted=bool(step.weights))
         check.outcome(str(model.response))
     result |= exact.result
-    return result | measure_fit(silos, index, model, result, center_of(found), ctx.min_examples)
+    return result | measure_fit(silos, index, model, result=result, mean=center_of(found), min_count=ctx.min_examples)
 
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
@@ -58,9 +58,11 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result = summarize_basis(silos, ctx, index, found)
     grid, counts = count_by_time(silos, index, step, found, ctx.min_examples)
     result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
-    result |= _curves(silos, ctx, analysis, index, counts, grid)
+    result |= _curves(silos, ctx, analysis, index=index, counts=counts, grid=grid)
     result["logRank"] = log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
-    result["cox"] = _cox(silos, ctx, analysis, index, step, counts.sum(axis=(0, 2))) if step.formula else None
+    result["cox"] = (
+        _cox(silos, ctx, analysis, index=index, step=step, totals=counts.sum(axis=(0, 2))) if step.formula else None
+    )
     if result["cox"] and any(curve["events"] is None for curve in result["curves"]):
         result["cox"]["events"] = None
     return result
@@ -87,7 +89,7 @@ def _curves(
     def joint(times: Sequence[float]) -> JointCuts | None:
         with checking(result):
             if earlier:
-                return joint_cuts(silos, earlier, index, grid.unit, times, least)
+                return joint_cuts(silos, earlier, index, unit=grid.unit, times=times, least=least)
         return None
 
     outcome = json.dumps([step.time, step.event])

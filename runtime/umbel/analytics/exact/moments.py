@@ -39,14 +39,14 @@ def suppress_moments(silos: Silos, analysis: Analysis, results: Sequence[dict[st
     hazards = [result["cox"] for result in results if result.get("cox")]
 
     @functools.cache
-    def telling(column: str, by_level: bool) -> bool:
-        return _unless_refused(differ_by_few, silos, analysis, steps, column, least, by_level=by_level)
+    def reveals_rows(column: str, by_level: bool) -> bool:
+        return _unless_refused(differ_by_few, silos, analysis, steps, column=column, least=least, by_level=by_level)
 
     def exposed(index: int) -> bool:
         step = analysis.steps[index].glm
         if step:
             columns = GlmSpec(analysis, step).response.column, *step.predictors
-            differs = results[index]["rows"] is None or any(telling(name, True) for name in columns)
+            differs = results[index]["rows"] is None or any(reveals_rows(name, by_level=True) for name in columns)
         else:  # it would turn the difference between two models into the values of the rows that only one has
             differs = len(hazards) > 1 and any(other["rows"] is None for other in hazards)
         return differs or _unless_refused(has_small_cells, silos, analysis, index, least)
@@ -58,7 +58,7 @@ def suppress_moments(silos: Silos, analysis: Analysis, results: Sequence[dict[st
             secret: set[str] = set()
             if result["rows"] is None:
                 secret = {"rSquared", *LIKELIHOOD}
-            elif telling(result["response"], False):
+            elif reveals_rows(result["response"], by_level=False):
                 secret = {"rSquared"} if family == "Gaussian" else {*LIKELIHOOD}
             result |= dict.fromkeys(secret & result.keys())
         if "covariance" in result and exposed(index):

@@ -80,7 +80,16 @@ def declared(analysis: Analysis, index: int) -> Iterator[WeightedSums]:
             design = model.design
             needed = tuple(model.columns)
             width = 1 + len(design.parameters)
-            part = WeightedSums(index, "glm", response.column, needed, width, None, design, step.weights)
+            part = WeightedSums(
+                step=index,
+                kind="glm",
+                column=response.column,
+                needed=needed,
+                width=width,
+                partner=None,
+                design=design,
+                weight=step.weights,
+            )
             if response.function not in ("", "C"):
                 part = replace(part, transformed=response)
             if step.adjust_for_silo:
@@ -89,12 +98,29 @@ def declared(analysis: Analysis, index: int) -> Iterator[WeightedSums]:
                 yield part
         case Survival():
             width = 1 + (len(analysis.columns[step.by].categories) if step.by else 0)
-            yield WeightedSums(index, "curves", step.event, _names(step.time, step.event, step.by), width, step.by)
+            yield WeightedSums(
+                step=index,
+                kind="curves",
+                column=step.event,
+                needed=_names(step.time, step.event, step.by),
+                width=width,
+                partner=step.by,
+            )
             if step.formula:
                 design = design_of(analysis, step)
                 needed = _names(step.time, step.event, step.weights, *design.columns)
                 width = 1 + len(design.parameters)
-                yield WeightedSums(index, "cox", step.event, needed, width, None, design, step.weights, "hazard")
+                yield WeightedSums(
+                    step=index,
+                    kind="cox",
+                    column=step.event,
+                    needed=needed,
+                    width=width,
+                    partner=None,
+                    design=design,
+                    weight=step.weights,
+                    scale="hazard",
+                )
         case Trees():
             yield WeightedSums(index, "trees", step.target, (step.target,))
         case _:
@@ -109,13 +135,36 @@ def _described(layout: AnswerLayout, index: int) -> Iterator[WeightedSums]:
     step = layout.step
     by = layout.step.by
     for name in layout.analysis.described(step):
-        yield WeightedSums(index, "summary", name, _names(name, by), 1 + len(layout.levels(by)), by)
+        yield WeightedSums(
+            step=index,
+            kind="summary",
+            column=name,
+            needed=_names(name, by),
+            width=1 + len(layout.levels(by)),
+            partner=by,
+        )
     for table in step.crosstabs:
         for name, other in itertools.permutations((table.rows, table.columns)):
-            yield WeightedSums(index, "totals", name, _names(name, by), 1 + len(layout.levels(other)), other)
-            yield WeightedSums(index, "crosstab", name, _names(name, by), 1 + len(layout.levels(other)), other)
+            yield WeightedSums(
+                step=index,
+                kind="totals",
+                column=name,
+                needed=_names(name, by),
+                width=1 + len(layout.levels(other)),
+                partner=other,
+            )
+            yield WeightedSums(
+                step=index,
+                kind="crosstab",
+                column=name,
+                needed=_names(name, by),
+                width=1 + len(layout.levels(other)),
+                partner=other,
+            )
     for name, other in itertools.permutations(layout.numbers if step.correlations else (), 2):
-        yield WeightedSums(index, "correlation", name, _names(name, other, by), 2, other)
+        yield WeightedSums(
+            step=index, kind="correlation", column=name, needed=_names(name, other, by), width=2, partner=other
+        )
 
 
 def shown(analysis: Analysis, part: WeightedSums, result: Result) -> Floats:

@@ -101,7 +101,13 @@ def answer_leverages(
     ).digest()
     secret = np.random.default_rng(int.from_bytes(seed, "big"))
     return span.sum_low_leverage_rows(
-        matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum, small_strata=rules_on_sum(ctx)
+        blocks=matrix,
+        basis=bases[0],
+        measures=bases[1:],
+        min_count=ctx.min_examples,
+        secret=secret,
+        stratum=matrix.stratum,
+        small_strata=rules_on_sum(ctx),
     )
 
 

@@ -117,7 +117,7 @@ def orthonormal(pairs: Floats) -> Floats:
 def find_exposure(ask: Ask, basis: Floats, min_count: int) -> Exposure:
     """Searches the span of the orthonormal ``basis``. This takes one question, unless some rows have high leverage."""
     if not len(basis):
-        return Exposure(None, False)
+        return Exposure(few=None, lone=False)
     first = ask(basis, [basis])
     few = _find_small_cell(ask, basis, first)
     return Exposure(_find_few_outliers(ask, basis, first, min_count) if few is None else few, bool(first["lone"]))

@@ -55,7 +55,7 @@ def at_risk_of(counts: Counts) -> Counts:
 
 def tabled_moments(counts: Counts, grid: TimeGrid, min_count: int) -> list[int]:
     """Returns the default moments of the table under the figure, with a fixed follow-up's end even off the grid."""
-    ends = end_of_follow_up(counts, TimeGrid(grid.unit, 1, grid.exact), min_count)
+    ends = end_of_follow_up(counts, TimeGrid(grid.unit, stride=1, exact=grid.exact), min_count)
     return ending_with(ends, default_moments(counts, grid, min_count))
 
 

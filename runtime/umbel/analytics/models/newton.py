@@ -42,7 +42,14 @@ class Iterate:
         scores = sums["scores"][square] if "scores" in sums else None
         gradient = sums["gradient"][active]
         information = sums["information"][square]
-        return cls(coefficients, float(sums["deviance"]), gradient, information, float(sums["weight"]), scores)
+        return cls(
+            coefficients=coefficients,
+            deviance=float(sums["deviance"]),
+            gradient=gradient,
+            information=information,
+            weight=float(sums["weight"]),
+            scores=scores,
+        )
 
 
 def inverse(matrix: Floats) -> Floats:

@@ -142,7 +142,9 @@ def fit_cox(
     def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
         return Iterate.of(coefficients, ask_sums(coefficients, chosen, **further), chosen.active)
 
-    first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
+    first, parameters = first_iterate(
+        partial(ask, np.zeros(len(parameters.names))), parameters, intercept=(), within_silos=True
+    )
     best = maximize_likelihood(partial(ask, chosen=parameters), first, parameters.names, hidden)
     best = ask(best.coefficients, parameters, clustered=True) if clustered else best
     to_terms = parameters.combinations.T

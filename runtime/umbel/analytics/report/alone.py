@@ -33,9 +33,11 @@ def page_of_trial(title: str, tried: TriedAnalysis, *, is_masked: bool) -> str:
         parts.section(
             "What the job would send",
             f"{MASKED if is_masked else UNMASKED} {UNROUNDED}",
-            [parts.figure("Kinds of sums", f"<ul>{''.join(sums)}</ul>", [], wide=True)],
+            [parts.figure("Kinds of sums", f"<ul>{''.join(sums)}</ul>", legend=[], wide=True)],
         ),
-        parts.section("About these numbers", rules, [parts.figure("How the table was read", facts, [], wide=True)]),
+        parts.section(
+            "About these numbers", rules, [parts.figure("How the table was read", facts, legend=[], wide=True)]
+        ),
     ]
     page = parts.page(title, STYLE + parts.header(title, "Trial", "open", PRIVATE), sections, PRIVATE)
     return page.replace("<title>", f"{LOAD_NOTHING}\n<title>", 1)

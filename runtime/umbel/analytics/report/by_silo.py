@@ -125,11 +125,15 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
     bottom = LINE * (len(entry["silos"]) + 2)
     ends = [row[key] for _, row in lines for key in ("estimate", "low", "high") if row[key] is not None]
     x, axis = effect_axis(ends, ratio, bottom, has_null=kind != "mean")
-    yield from [*axis, text(WIDE - 90, 14, f"{kind} (95% CI)", "end"), text(WIDE - RIGHT, 14, "rows", "end")]
+    yield from [
+        *axis,
+        text(WIDE - 90, 14, f"{kind} (95% CI)", anchor="end"),
+        text(WIDE - RIGHT, 14, "rows", anchor="end"),
+    ]
     min_error = min(filter(None, (row["standardError"] for row in entry["silos"])), default=0)
     for index, (name, row) in enumerate(lines):
         y = LINE * (index + 1.5)
-        yield text(0, y + 4, name, "start", "ink")
+        yield text(0, y + 4, name, anchor="start", css="ink")
         yield text(WIDE - 90, y + 4, str(_effect(row, ratio)), "end", "ink")
         yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
         if row["estimate"] is None:
@@ -144,4 +148,4 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
         else:
             side = max(SMALLEST, LARGEST * min_error / (row["standardError"] or min_error or 1))
             yield line(low, y, high, y, f"line {color(0)}")
-            yield box(middle - side / 2, y - side / 2, side, side, color(0), name)
+            yield box(x=middle - side / 2, y=y - side / 2, width=side, height=side, css=color(0), tip=name)

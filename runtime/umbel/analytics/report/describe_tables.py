@@ -42,7 +42,7 @@ def _correlation(value: float | None, max_error: float) -> Cell:
         return ABSENT
     if not max_error:
         return f"{value:.2f}"
-    error = max_distance(value, -2, value - max_error, value + max_error)
+    error = max_distance(value, place=-2, low=value - max_error, high=value + max_error)
     return RoundedCell(write_number(value, -2), error, "a correlation")
 
 
@@ -106,7 +106,7 @@ def _rounded_smd(wording: Wording, column: Json) -> Cell:
     if column["smdAtMost"] is None:
         return RoundedCell(write_number(smd, -2), math.inf, "an SMD", f"for {wording.label(column['name'])}")
     return RoundedCell(
-        write_number(smd, -2), max_distance(smd, -2, column["smdAtLeast"], column["smdAtMost"]), "an SMD"
+        write_number(smd, -2), max_distance(smd, place=-2, low=column["smdAtLeast"], high=column["smdAtMost"]), "an SMD"
     )
 
 
@@ -259,7 +259,9 @@ def _percentile(entry: Json, deviation: float | None) -> str:
 def _crosstab(wording: Wording, crosstab: Json) -> ReportTable:
     title = f"{wording.label(crosstab['rows'])} by {wording.label(crosstab['columns'])}"
     if crosstab["counts"] is None:
-        return ReportTable(title, [], [], [f"Not released: too few silos have {wording.silo_minimum} values or more."])
+        return ReportTable(
+            title, head=[], rows=[], notes=[f"Not released: too few silos have {wording.silo_minimum} values or more."]
+        )
     across = [*(wording.group(crosstab["columns"], level) for level in crosstab["columnLevels"]), "missing"]
     # The last column and the last row count missing values, and are left out if there are none.
     kept = [index for index, total in enumerate(crosstab["columnTotals"]) if index < len(across) - 1 or total != 0]

@@ -42,20 +42,20 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
     footer = "A group, a level or a filter can still cover the rows of a single silo. Check that before sharing."
     sections = [step_section(wording, number, step) for number, step in enumerate(result["steps"], 1)]
-    sections += [*silos_section(silos), parts.section("About these numbers", rules, [])]
+    sections += [*silos_section(silos), parts.section("About these numbers", rules, figures=[])]
     return parts.page(name, STYLE + parts.header(name, *state, wording.extent()), sections, footer)
 
 
 def step_section(wording: Wording, number: int, step: Json) -> str:
     if "failed" in step:
-        return parts.section(wording.heading(number, step), "", []) + _note(wording.basis(step))
+        return parts.section(wording.heading(number, step), note="", figures=[]) + _note(wording.basis(step))
     shown = [part for part in _pooled_exhibits(wording, step) if is_in_report(part)]
     has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
     note = figures.about_bins(wording) if has_histograms else ""
     section = parts.section(wording.heading(number, step), wording.basis(step), _markup(shown)) + _note(note)
     silo_markup = _markup(_silo_exhibits(wording, step))
     if silo_markup:
-        section += parts.section(f"{wording.heading(number, step)}, by silo", "", silo_markup)
+        section += parts.section(f"{wording.heading(number, step)}, by silo", note="", figures=silo_markup)
     return section
 
 
@@ -110,4 +110,4 @@ def _table(table: ReportTable) -> str:
         for first, *rest in table.rows
     )
     markup = f'<div class="scroll"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
-    return parts.figure(table.title, markup + _note(" ".join(table.notes)), [], wide=True)
+    return parts.figure(table.title, markup + _note(" ".join(table.notes)), legend=[], wide=True)

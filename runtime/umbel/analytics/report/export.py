@@ -121,7 +121,7 @@ def encode_svg(figure: ReportFigure) -> bytes:
         if x + length > figure.width:
             x = 0
             y += LINE
-        body += [box(x, y - 9, 10, 10, css, name), text(x + 14, y, name, "start")]
+        body += [box(x=x, y=y - 9, width=10, height=10, css=css, tip=name), text(x + 14, y, name, "start")]
         x += length
     body.append(f'<g transform="translate(0 {y + MARGIN})">{"".join(figure.body)}</g>')
     y += MARGIN + figure.height

@@ -54,7 +54,16 @@ def histograms(wording: Wording, step: Json) -> Iterator[ReportFigure]:
             context = [wording.basis(step), about_bins(wording)]
             height = HEIGHT + TAIL * len(series)
             title = wording.label(column["name"])
-            yield ReportFigure(title, WIDTH, height, body, legend, note, context, is_only_exported=not has_shape)
+            yield ReportFigure(
+                title=title,
+                width=WIDTH,
+                height=height,
+                body=body,
+                legend=legend,
+                note=note,
+                context=context,
+                is_only_exported=not has_shape,
+            )
 
 
 def about_bins(wording: Wording) -> str:
@@ -100,9 +109,9 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     # Heights are shares per narrowest bin, so that a bin twice as wide is half as high.
     unit = min(high - low for low, high in pairwise(edges))
     heights = [(bar["share"] or 0) * unit / (bar["high"] - bar["low"]) for _, _, bar in bars]
-    ticks = nice_ticks(0, max(heights) or 1, 4)
-    frame = Frame(WIDTH, edges[0] - unit, edges[-1] + unit, 0, ticks[-1])
-    yield from _axes(frame, nice_ticks(frame.x0, frame.x1, 8), ticks, lambda tick: f"{100 * tick:.3g}%")
+    ticks = nice_ticks(0, max(heights) or 1, wanted=4)
+    frame = Frame(width=WIDTH, x0=edges[0] - unit, x1=edges[-1] + unit, y0=0, y1=ticks[-1])
+    yield from _axes(frame, nice_ticks(frame.x0, frame.x1, wanted=8), ticks, lambda tick: f"{100 * tick:.3g}%")
     for (name, css, bar), height in zip(bars, heights, strict=True):
         left = frame.x(bar["low"])
         right = frame.x(bar["high"])
@@ -111,8 +120,8 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
             yield text((left + right) / 2, top - 2, HIDDEN, css=f"tinted {css}")
         else:
             tip = f"{name}, from {bar['low']:.10g} and below {bar['high']:.10g}: {count(bar['count'])}"
-            yield box(left, top, right - left, frame.y(0) - top, f"bin {css}", tip)
-    yield upright(10, (HEIGHT - BOTTOM + TOP) / 2, f"rows per {unit:.6g}")
+            yield box(x=left, y=top, width=right - left, height=frame.y(0) - top, css=f"bin {css}", tip=tip)
+    yield upright(x=10, y=(HEIGHT - BOTTOM + TOP) / 2, label=f"rows per {unit:.6g}")
 
 
 def _tails(wording: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
@@ -137,16 +146,16 @@ def forest(wording: Wording, model: Json, ratio: str | None, table: ReportTable)
     title = f"{ratio or 'coefficient'} (95% CI)"
     bottom = LINE * (len(lines) + 1)
     x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
-    body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), *axis]
+    body = [text(WIDE - 90, 14, title, anchor="end"), text(WIDE - RIGHT, 14, "p", anchor="end"), *axis]
     for index, (name, row) in enumerate(lines):
         y = LINE * (index + 1.5)
-        body.append(text(0, y + 4, name, "start", "ink"))
+        body.append(text(0, y + 4, name, anchor="start", css="ink"))
         if row is None or row["estimate"] is None:
             body.append(text(WIDE - 90, y + 4, HIDDEN if row else "reference", "end", "ink"))
             continue
         body += [
             line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
-            box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
+            box(x=x(row["estimate"]) - 4, y=y - 4, width=8, height=8, css=color(0), tip=name),
             text(WIDE - 90, y + 4, str(write_effect(row, ratio)), "end", "ink"),
             text(WIDE - RIGHT, y + 4, wording.p(row["p"]), "end", "ink"),
         ]
@@ -188,7 +197,9 @@ def effect_axis(
         return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
 
     axis = [line(left, bottom, right, bottom)]
-    for position, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
+    for position, tick in (
+        _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, wanted=7))
+    ):
         if low - margin <= position <= high + margin:
             axis += [line(x(position), LINE, x(position), bottom + 4), text(x(position), bottom + 17, f"{tick:.6g}")]
     return x, axis + ([line(x(0), LINE, x(0), bottom, "null")] if has_null else [])
@@ -199,12 +210,14 @@ def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
     low = max(low, -600)
     high = min(high, 600)
     if high - low < 1.5:
-        ticks = nice_ticks(math.exp(low), math.exp(high), 6)
+        ticks = nice_ticks(math.exp(low), math.exp(high), wanted=6)
     elif high - low < 8:
         ticks = [factor * 10.0**power for power in range(-4, 5) for factor in (1, 2, 5)]
     else:
         ticks = [
-            10.0**power for power in nice_ticks(low / math.log(10), high / math.log(10), 6) if power == round(power)
+            10.0**power
+            for power in nice_ticks(low / math.log(10), high / math.log(10), wanted=6)
+            if power == round(power)
         ]
     return [(math.log(tick), tick) for tick in ticks if tick > 0]
 
@@ -219,8 +232,8 @@ def importances(wording: Wording, step: Json) -> ReportFigure:
         y = LINE * index
         length = row["gain"] * scale
         body += [
-            text(0, y + 15, name, "start", "ink"),
-            box(left, y + 4, length, LINE - 8, color(0), name),
+            text(0, y + 15, name, anchor="start", css="ink"),
+            box(x=left, y=y + 4, width=length, height=LINE - 8, css=color(0), tip=name),
             text(left + length + 6, y + 15, f"{row['gain']:.1%}", "start"),
         ]
     return ReportFigure("Share of the gain", WIDTH, LINE * len(rows), body)
@@ -234,9 +247,11 @@ def learning_curve(step: Json) -> ReportFigure:
     series = [entry for entry in curves if entry[2]]
     losses = [loss for _, _, curve in series for loss in curve]
     ticks = nice_ticks(min(losses), max(losses))
-    frame = Frame(WIDTH, 0, step["grownTrees"], ticks[0], ticks[-1])
+    frame = Frame(WIDTH, x0=0, x1=step["grownTrees"], y0=ticks[0], y1=ticks[-1])
     body = list(
-        _axes(frame, [tick for tick in nice_ticks(0, frame.x1, 7) if tick == round(tick)], ticks, "{:.4g}".format)
+        _axes(
+            frame, [tick for tick in nice_ticks(0, frame.x1, wanted=7) if tick == round(tick)], ticks, "{:.4g}".format
+        )
     )
     body.append(line(frame.x(step["trees"]), TOP, frame.x(step["trees"]), HEIGHT - BOTTOM, "null"))
     body += [

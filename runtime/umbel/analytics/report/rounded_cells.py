@@ -44,7 +44,7 @@ def percent_cell(share: float, max_error: float) -> RoundedCell:
         text = {0: "<1%", 100: ">99%"}.get(percent, text)
     low = 100 * max(0, share - max_error)
     high = 100 * min(1, share + max_error)
-    return RoundedCell(text, max_distance(percent, 0, low, high), "a percentage", unit=" points")
+    return RoundedCell(text, max_distance(percent, place=0, low=low, high=high), "a percentage", unit=" points")
 
 
 def describe_rounding(cells: Iterable[Cell]) -> Iterator[str]:

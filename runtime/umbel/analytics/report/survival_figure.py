@@ -75,7 +75,15 @@ def curves(wording: Wording, step: Json) -> Iterator[ReportFigure]:
     event = f"The event is {wording.label(step['event'])} = {step['eventLevel']}."
     context = [wording.basis(step), event, *about_curves(wording, step), *missing_curves(wording, step)]
     notes = [*_about_lines(wording, step, plot, drawn), *_about_numbers(wording, x_of_time, times, counted)]
-    yield ReportFigure(title, WIDTH, BASE + 66 + ROW * len(counted), body, legend, " ".join(notes), context)
+    yield ReportFigure(
+        title=title,
+        width=WIDTH,
+        height=BASE + 66 + ROW * len(counted),
+        body=body,
+        legend=legend,
+        note=" ".join(notes),
+        context=context,
+    )
 
 
 def _survival_ticks(drawn: Sequence[Json]) -> list[float]:
@@ -94,7 +102,7 @@ def _ticks(times: Sequence[float], end: float) -> list[float]:
         ticks = [times[0] * number for number in range(math.floor(end / times[0] + 1e-9) + 1)]
         if all(_is_among(time, ticks) for time in times):
             return ticks
-    return [tick for tick in nice_ticks(0, end, 8) if tick <= end * (1 + 1e-9)]
+    return [tick for tick in nice_ticks(0, end, wanted=8) if tick <= end * (1 + 1e-9)]
 
 
 def _is_among(time: float, ticks: Sequence[float]) -> bool:
@@ -122,13 +130,13 @@ def _numbers_at_risk(
 ) -> Iterator[str]:
     """Numbers that do not all stand under ticks get their times as a heading."""
     under_ticks = all(_is_among(time, ticks) and x == plot.x(time) for time, x in x_of_time.items())
-    yield text(0, BASE + 58, "Number at risk" + (" at time" if not under_ticks else ""), "start", "ink")
+    yield text(0, BASE + 58, "Number at risk" + (" at time" if not under_ticks else ""), anchor="start", css="ink")
     for time, x in () if under_ticks else x_of_time.items():
         yield text(x, BASE + 58, f"{time:.10g}")
     for index, (name, css, curve) in enumerate(counted):
         y = BASE + 78 + ROW * index
         short = name if len(name) <= LONGEST_NAME else f"{name[:9]}…{name[-10:]}"
-        yield text(0, y, short, "start", f"ink tinted {css}")
+        yield text(0, y, short, anchor="start", css=f"ink tinted {css}")
         cells = _at_risk(curve)
         yield from (text(x, y, cells[time], css="ink") for time, x in x_of_time.items() if time in cells)
 
@@ -275,4 +283,4 @@ def _marks(plot: _Plot, name: str, css: str, curve: Json) -> Iterator[str]:
             )
     for entry in () if "censoredAt" in curve else _tabled_estimates(curve):
         tip = f"{name}, {entry['time']:.12g}: {survival_at(entry)}"
-        yield box(plot.x(entry["time"]) - 2.5, plot.y(entry["survival"]) - 2.5, 5, 5, css, tip)
+        yield box(x=plot.x(entry["time"]) - 2.5, y=plot.y(entry["survival"]) - 2.5, width=5, height=5, css=css, tip=tip)

@@ -56,7 +56,7 @@ def export_comparison(tables: ComparisonTables, folder: Path) -> list[Path]:
     if tables.sites:
         files.append(_export_table("sites", tables.sites, [SITES_NOTE]))
     for seed, of_seed in tables.gains.items():
-        files += _export_gains(f"gains-seed-{seed}", of_seed, {})
+        files += _export_gains(f"gains-seed-{seed}", of_seed, silos={})
     return _write_with_notes(files, folder)
 
 
@@ -67,7 +67,11 @@ def _export_gains(name: str, published: Sequence[Gain], silos: Mapping[str, Silo
         yield _export_table(name, gains.tabulate_gains(published), notes)
         # A journal prints the caption itself, so the figure has no title.
         caption = forest_plot.CAPTION + (". Circles are single silos." if silos else ".")
-        yield ExportedFile(f"{name}.svg", encode_svg(ReportFigure("", forest_plot.WIDTH, height, elements)), [caption])
+        yield ExportedFile(
+            f"{name}.svg",
+            encode_svg(ReportFigure(title="", width=forest_plot.WIDTH, height=height, body=elements)),
+            [caption],
+        )
 
 
 def _export_test_silos(report: Report) -> Iterator[ExportedFile]:

@@ -27,7 +27,9 @@ def rounded_basis(
     min_count = ctx.min_examples
     unit = "persons" if sums["personSilos"] else "rows" if taking_part else "rows or persons"
     not_collected, all_silos = ask_why_absent(silos, ctx, index, taking_part)
-    check_enough(ctx, taking_part, int(used[PERSONS, KEPT]), needed, not_collected, unit)
+    check_enough(
+        ctx, silos=taking_part, rows=int(used[PERSONS, KEPT]), needed=needed, not_collected=not_collected, unit=unit
+    )
     result: dict[str, Any] = {"silos": taking_part, "rows": max(COUNT_STEP, int(round_to_five(used[ROWS, KEPT])))}
     result["dropped"] = rounded_counts(used[:, DROPPED], min_count)
     if sums["personSilos"]:

@@ -53,9 +53,12 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
         result |= {"by": step.by, "groups": groups}
     numbers = compute_moments(silos, ctx, layout, index, counts) if layout.numbers else {}
-    statistics = _statistics(silos, min_count, layout, index, numbers, headcounts) if numbers else {}
+    statistics = (
+        _statistics(silos, min_count, layout, index=index, numbers=numbers, headcounts=headcounts) if numbers else {}
+    )
     result["columns"] = [
-        _column(ctx, layout, name, counts, headcounts, statistics.get(name, {})) for name in analysis.described(step)
+        _column(ctx, layout, name, counts=counts, headcounts=headcounts, statistics=statistics.get(name, {}))
+        for name in analysis.described(step)
     ]
     if step.weights:
         apply_weights(silos, layout, index, result, min_count)
@@ -189,9 +192,18 @@ def _compute_entries(
         for entry in column.shown:
             distribution = column.distributions[entry]
             # With groups, all rows together have no histogram.
-            bins = distribution.histogram(column.edges, percents, None) if entry or not layout.step.by else []
+            bins = distribution.histogram(column.edges, percents, missing=None) if entry or not layout.step.by else []
             percentiles = [distribution.percentile(percent) for percent in percents]
-            entries[name].append(_Entry(column, entry, second[number, entry], fourth[number, entry], percentiles, bins))
+            entries[name].append(
+                _Entry(
+                    column=column,
+                    index=entry,
+                    second=second[number, entry],
+                    fourth=fourth[number, entry],
+                    percentiles=percentiles,
+                    bins=bins,
+                )
+            )
     return entries
 
 

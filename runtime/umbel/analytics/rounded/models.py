@@ -49,10 +49,12 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, min_count)
     terms = _Terms(model.design, survey, headcounts, min_count, model.family)
     clusters = int(persons[ANY]) if has_repeats(headcounts) else 0
-    exact = fit_glm(silos, index, model, survey, terms.parameters, terms.hidden, clusters)
+    exact = fit_glm(
+        silos, index, model, survey=survey, parameters=terms.parameters, hidden=terms.hidden, clusters=clusters
+    )
     terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     unrounded = {"rows": int(survey["rows"]), "silos": result["silos"]} | exact.result
-    fit = measure_fit(silos, index, model, unrounded, center_of(survey), min_count)
+    fit = measure_fit(silos, index, model, result=unrounded, mean=center_of(survey), min_count=min_count)
     result |= terms.round_model(exact.result) | {"clustered": bool(clusters)}
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
     deviation = math.sqrt(result["dispersion"])
@@ -70,7 +72,16 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     terms = _Terms(design, survey, headcounts, min_count, "Cox")
     clustered = has_repeats(headcounts)
     trend = not (clustered or step.has_robust_errors or step.weights)  # the test assumes independent rows
-    exact = fit_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend)
+    exact = fit_cox(
+        silos,
+        index,
+        step,
+        design=design,
+        parameters=terms.parameters,
+        hidden=terms.hidden,
+        clustered=clustered,
+        trend=trend,
+    )
     terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
     fit |= _ask_concordance(silos, index, design, exact.result, ctx.min_cohort)

@@ -41,7 +41,9 @@ class WeightQuestions:
             raise Refusal("NotApproved", "the step has no weights")
         names = rows.layout.analysis.described(rows.layout.step)
         return {
-            f"sums{number}": _sum_column(ctx, rows, name, check_array(center, _shape(rows.layout, name)), scale, unit)
+            f"sums{number}": _sum_column(
+                ctx, rows, name, centers=check_array(center, _shape(rows.layout, name)), scale=scale, unit=unit
+            )
             for number, (name, center, scale) in enumerate(zip(names, centers, scales, strict=True))
         }
 

@@ -70,7 +70,7 @@ class TreeQuestions:
         total = 0
         for rows, batch in sample.batches([]):
             target = batch[sample.step.target][sample.training[rows]]
-            gradients, _ = Objective(0, scale).derivatives(np.full((1, len(target)), base), target, 0)
+            gradients, _ = Objective(0, scale).derivatives(np.full((1, len(target)), base), target, output=0)
             total += int(gradients.sum())
         return {"total": total}
 

@@ -64,7 +64,14 @@ class TrainingMember(Member):
         self._progress = RoundProgress()
         self._guard = guard
         self._debiting: asyncio.Task[None] | None = None
-        self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
+        self._tasks = TaskRunner(
+            code=code,
+            link=self._link,
+            backoff=self._timing.backoff,
+            guard=guard,
+            broken=self._break_off,
+            protection=self._protection,
+        )
 
     async def _begin(self) -> None:
         allocator.keep_freed()  # for the frames of transfers

@@ -150,7 +150,7 @@ class Adapter(Client):
         """Describes the length of this silo's training in a round."""
         ctx = self._same_context(ctx)
         epochs, steps = self._round_length(ctx)
-        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), epochs, steps, 1)]
+        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), epochs, steps, round_=1)]
         if None in lengths:
             return "no planned steps, since the loader has no length; declare federate(…, steps=…)"
         source = "config.epochs × the loader's length" if steps is None else "declared by steps"

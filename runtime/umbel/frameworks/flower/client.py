@@ -215,7 +215,7 @@ class FlowerClient(Client):
         nodes = max(2, node.node_config(ctx).get("num-partitions", 2))
         key = json.dumps([run, nodes, ctx.seed], sort_keys=True)
         if key not in shared.plans:
-            seed_globals(ctx.seed, 0, "")  # the server and all silos have to get the same initial model
+            seed_globals(ctx.seed, round_=0, silo="")  # the server and all silos have to get the same initial model
             plan = extract_plan(shared.server, run)
             shared.plans[key] = plan, RoundConfigs(plan, nodes, ctx.seed)
         return shared.plans[key]
@@ -232,7 +232,7 @@ class FlowerClient(Client):
         if plan is not None and plan.initial:
             return {name: array.copy() for name, array in plan.initial.items()}
         if legacy:
-            arrays = self._send(self._app, GET_PARAMETERS, {}, ctx, self._create_context(ctx)).arrays
+            arrays = self._send(self._app, GET_PARAMETERS, arrays={}, ctx=ctx, context=self._create_context(ctx)).arrays
             if arrays:
                 return arrays
         raise FlowerError(

@@ -66,7 +66,7 @@ class MessageStyle:
             values = {**_read_legacy_metrics(kind, content), **values}
         arrays = {} if kind == EVALUATE else _read_arrays(kind, content)
         if kind == GET_PARAMETERS:
-            return FlowerReply(arrays, 0, {})
+            return FlowerReply(arrays, weight=0, metrics={})
         key = "num_examples" if self.legacy else self.weight_key
         reported = values.pop(key, None)
         weight = as_count(reported) or 0

@@ -125,12 +125,12 @@ def _plan_from_components(server_app: Any, context: Any) -> ServerAppPlan:
     parameters = strategy.initialize_parameters(_FakeNodes(0))
     initial = name_by_index(flwr().common.parameters_to_ndarrays(parameters)) if parameters else {}
     return ServerAppPlan(
-        strategy,
-        MessageStyle(legacy=True),
-        initial,
-        config.num_rounds,
-        config.round_timeout,
-        bool(strategy.evaluate_fn),
+        strategy=strategy,
+        style=MessageStyle(legacy=True),
+        initial=initial,
+        rounds=config.num_rounds,
+        timeout=config.round_timeout,
+        evaluates_centrally=bool(strategy.evaluate_fn),
     )
 
 
@@ -176,7 +176,7 @@ class RoundConfigs:
         index = 2 * (max(round_, 1) - 1) + (kind == EVALUATE)
         while len(self._configs) <= index:
             rounds_done, evaluates = divmod(len(self._configs), 2)
-            seed_globals(self._seed, rounds_done + 1, "")
+            seed_globals(self._seed, rounds_done + 1, silo="")
             next_kind = EVALUATE if evaluates else TRAIN
             self._configs.append(self._compute_config(next_kind, rounds_done + 1, arrays if self._is_custom else {}))
         return copy.deepcopy(self._configs[index])

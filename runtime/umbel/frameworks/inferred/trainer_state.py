@@ -191,7 +191,9 @@ def of_callbacks(
     for callback in callbacks:
         name = type(callback).__name__
         seen[name] += 1
-        yield CallbackState(callback, f"callback/{name}/{seen[name]}", base, set_up, state, ctx)
+        yield CallbackState(
+            callback=callback, key=f"callback/{name}/{seen[name]}", base=base, set_up=set_up, state=state, ctx=ctx
+        )
 
 
 def note_kept(callbacks: Iterable[Any], ctx: Context) -> None:

@@ -116,7 +116,9 @@ def load(initial: Any, path: str | os.PathLike[str]) -> Any:
     tree = _unwrap_buffers(_build_tree(initial, seed=0))
     expected = _extract_parameters(tree)
     file.check({name: array.shape for name, array in expected.items()}, "pass the job's own `initial`")
-    file.warn_of(Unloaded(name, array.copy, True) for name, array in expected.items() if name not in file.arrays)
+    file.warn_of(
+        Unloaded(name, array.copy, is_trained=True) for name, array in expected.items() if name not in file.arrays
+    )
     leaves = []
     for name, leaf in _leaves_by_name(tree).items():
         leaves.append(jax.numpy.array(file.arrays[name]) if name in file.arrays else leaf)

@@ -250,7 +250,15 @@ class TorchAdapter(Adapter, ModelBuilder):
         rehearse = partial(self._rehearse, parameters, ctx)
         with (
             optimizers.carried(self._state, ctx, rehearse, shared=self._client_token is not None),
-            OptimizerSteps(module, mu, anchor, correction, additions.plain_rate, after_step, ctx) as steps,
+            OptimizerSteps(
+                module=module,
+                mu=mu,
+                anchor=anchor,
+                correction=correction,
+                plain_rate=additions.plain_rate,
+                after_step=after_step,
+                ctx=ctx,
+            ) as steps,
         ):
             epochs = self._epochs(ctx) if dp_sgd is None else self._epochs_of(dp_sgd.batches, ctx)
             for epoch_index, epoch in enumerate(epochs):
@@ -421,7 +429,9 @@ class TorchAdapter(Adapter, ModelBuilder):
         return self._module_slot[0]
 
     def _new_module(self, ctx: Context) -> torch.nn.Module:
-        seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
+        seed_globals(
+            ctx.seed, round_=0, silo=""
+        )  # as at the server, because frozen weights do not travel and must be equal
         module = self._source if isinstance(self._source, torch.nn.Module) else call_factory(self._source, ctx)
         if not isinstance(module, torch.nn.Module):
             raise TypeError(f"the model's factory returned a {type(module).__name__}; return the module alone")

@@ -76,7 +76,15 @@ def federate_loss(
         >>> round(run.model["weight"].item(), 1)
         2.0
     """
-    return LossClient(module, optimizer, loss, evaluate, examples, persons, steps)
+    return LossClient(
+        module=module,
+        optimizer=optimizer,
+        loss=loss,
+        evaluate=evaluate,
+        examples=examples,
+        persons=persons,
+        steps=steps,
+    )
 
 
 class LossClient(TorchAdapter):
@@ -138,7 +146,14 @@ class LossClient(TorchAdapter):
             module.train()
         loader = self._examples.train(ctx)
         length = self._round_length(ctx)
-        return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *args: self._train(*args, ctx))
+        return DeclaredTraining(
+            ctx=ctx,
+            module=module,
+            loader=loader,
+            persons=self._persons,
+            length=length,
+            loss=lambda *args: self._train(*args, ctx),
+        )
 
     def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
         """There is no script whose loop would have to be made private."""

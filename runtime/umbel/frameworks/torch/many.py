@@ -104,7 +104,7 @@ class TorchMany(Client, ModelBuilder):
     # ---- one client
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        seed_globals(ctx.seed, 0, "")
+        seed_globals(ctx.seed, round_=0, silo="")
         module = self._build_module(ctx)
         names = [name for name, _ in module.named_buffers()]
         if names:

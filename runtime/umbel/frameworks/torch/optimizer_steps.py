@@ -212,7 +212,7 @@ class OptimizerSteps:
         # since a line search such as that of LBFGS compares it with the gradients.
         def with_terms(*closure_args: Any, **closure_kwargs: Any) -> Any:
             loss = closure(*closure_args, **closure_kwargs)
-            self._add_terms(optimizer, parameters, None)
+            self._add_terms(optimizer, parameters, scale=None)
             return None if loss is None else loss + self._mu / 2 * self._squared_drift(parameters)
 
         return (
@@ -224,7 +224,7 @@ class OptimizerSteps:
         """Applies the additions to a gradient that a step computes itself, unless they are still in the parameter's."""
         if parameter.grad is None or not parameter.grad.any():
             gradient = gradient.clone()
-            self._add_to(gradient, parameter, None)
+            self._add_to(gradient, parameter, scale=None)
         return gradient
 
     def _add_terms(

@@ -101,7 +101,7 @@ class OnDask(RemoteClients):
         if work.model.ndim > 1 or work.model.nbytes <= SMALL:
             return None
         if work.version != self._version:
-            request = pickle.dumps((KEEP, TaskBatch(work.model, work.version, work.round, ())))
+            request = pickle.dumps((KEEP, TaskBatch(work.model, work.version, work.round, silos=())))
             self._version = work.version
             self._model = self._shared((work.version, request))
         return self._model

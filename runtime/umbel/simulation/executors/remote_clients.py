@@ -52,7 +52,10 @@ class RemoteClients(Clients):
         return [digest for _, digests in self.each("dry_run", [work]) for digest in digests]
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        works = [TaskBatch(SAME, 0, 0, silos[n : n + self._counted]) for n in range(0, len(silos), self._counted)]
+        works = [
+            TaskBatch(SAME, version=0, round=0, silos=silos[n : n + self._counted])
+            for n in range(0, len(silos), self._counted)
+        ]
         return [count for _, counts in self.each("count", works) for count in counts]
 
     def train_each(self, works: Iterable[TaskBatch]) -> Results:

@@ -62,7 +62,7 @@ class Devices:
     def visits(self, tasks: Sequence[SendTask], now: float) -> list[Participation]:
         """Returns the visits ordered by time, then by task. Clients that would be too late have none."""
         if self._plan.typical_seconds == self._device.drop_out == self._device.mbit == 0.0:
-            return [Participation(now, task.silo, 1.0) for task in tasks]
+            return [Participation(now, task.silo, share=1.0) for task in tasks]
         pairs = zip(tasks, self.work([task.silo for task in tasks]), strict=True)
         visits = (self._visit(task, work, now) for task, work in pairs)
         return sorted(filter(None, visits), key=lambda visit: visit.at)
@@ -83,14 +83,14 @@ class Devices:
         if self._device.drop_out > 0.0:
             chance, moment = self._draws(f"{task.silo}/{task.round}/{task.attempt}")
             if chance < self._device.drop_out:
-                return Participation(now + moment * min(whole, task.seconds_left), task.silo, 0.0)
+                return Participation(now + moment * min(whole, task.seconds_left), task.silo, share=0.0)
         until_notice = task.seconds_left - lead_seconds(task.grace_seconds, up, task.seconds_left - down)
         if down + training > until_notice and self._takes_partial:
             in_time = until_notice > down and until_notice + up <= task.seconds_left
             return (
                 Participation(now + until_notice + up, task.silo, (until_notice - down) / training) if in_time else None
             )
-        return Participation(now + whole, task.silo, 1.0) if whole < task.seconds_left else None
+        return Participation(now + whole, task.silo, share=1.0) if whole < task.seconds_left else None
 
     def seconds(self, silo: str) -> float:
         """Returns how long the measured work takes on a client's device. It is the same in every round."""

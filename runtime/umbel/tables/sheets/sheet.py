@@ -65,7 +65,7 @@ class Sheet:
             self.width = place + 1
 
     def put_error(self, number: int, place: int, text: str) -> None:
-        self.put(number, place, "")
+        self.put(number, place, value="")
         self.errors.append((number, place, text))
 
     def see_formula(self, number: int, place: int, formula: str) -> None:

@@ -46,7 +46,14 @@ def export_rows(
     files.sync(path)
     files.sync(path.parent)
     query_digest = hashlib.sha256(request.query.encode()).hexdigest()
-    return TakenSnapshot(path.name, f"sha256:{digest}", count, taken_at, query_digest, rows.type_letters())
+    return TakenSnapshot(
+        file=path.name,
+        digest=f"sha256:{digest}",
+        rows=count,
+        taken_at=taken_at,
+        query_digest=query_digest,
+        types=rows.type_letters(),
+    )
 
 
 def _check_names(names: Sequence[str], expected: Sequence[str]) -> None:

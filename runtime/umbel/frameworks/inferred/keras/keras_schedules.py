@@ -144,7 +144,7 @@ def _continued_fit(
         counts_itself = "initial_epoch" in call.arguments and not knows_round
         with (
             counters.shown_to([] if counts_itself else list(filter(is_own, callbacks))),
-            _continued_call(call.arguments, callbacks, model, state, ctx, knows_round),
+            _continued_call(call.arguments, callbacks, model, state=state, ctx=ctx, knows_round=knows_round),
         ):
             history = original(*call.args, **call.kwargs)
         if before is not None and _rate(optimizer) != before:

@@ -30,7 +30,7 @@ class ProcessModel:
     def __deepcopy__(self, memo: dict[int, Any]) -> ProcessModel:
         if self._shared:
             return self
-        made = ProcessModel(self._train, False)
+        made = ProcessModel(self._train, shared=False)
         if self.model is not None:
             made.hold(deepcopy(self.model, memo))
         return made

@@ -78,7 +78,7 @@ class Epochs:
 
     def after(self, rounds: int, epochs: float, steps: float) -> Position:
         """Returns where so many rounds with these limits end."""
-        if not 0 < self.planned(0, epochs, steps) < math.inf:
+        if not 0 < self.planned(start=0, epochs=epochs, steps=steps) < math.inf:
             return Position(rounds * int(epochs) if math.isfinite(epochs) else 0)
         epoch = 0
         total = 0

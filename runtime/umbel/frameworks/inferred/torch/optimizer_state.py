@@ -116,14 +116,14 @@ def set_groups(optimizer: Optimizer, groups: Groups) -> None:
 def serialized(kept: Optimizer | LRScheduler, module: torch.nn.Module) -> bytes:
     """Returns the state of an optimizer or a scheduler. Raises one of UNSTORABLE."""
     if isinstance(kept, Optimizer):
-        return serialized_with(kept, [], known_parameters(kept, module))
+        return serialized_with(kept, schedulers=[], parameters=known_parameters(kept, module))
     return to_bytes(kept.state_dict())
 
 
 def load(kept: Optimizer | LRScheduler, data: Any, module: torch.nn.Module) -> None:
     """Sets the state to a result of `serialized`."""
     if isinstance(kept, Optimizer):
-        load_with(kept, [], known_parameters(kept, module), data)
+        load_with(kept, schedulers=[], parameters=known_parameters(kept, module), data=data)
     else:
         kept.load_state_dict(from_bytes(data))
 

@@ -44,7 +44,7 @@ class RandomSource:
         if not self.secret:
             return
         seed_each(secrets.randbits(128), secrets.randbits(32), secrets.randbits(63))
-        seed_transforms(loader, secrets.randbits(128), 0, "", {})
+        seed_transforms(loader, secrets.randbits(128), round_=0, silo="", done={})
         # NumPy and torch take only 32 bits from a number, which are few enough to try them all.
         np.random.seed(_secret_words(4))
         state = torch.get_rng_state()

@@ -66,7 +66,7 @@ class ParallelClient(TorchAdapter, LedClient):
     def num_examples(self, ctx: Context) -> int:
         if ctx.world_size == 1:
             return super().num_examples(ctx)
-        with self._on_all_ranks("num_examples", {}, ctx):
+        with self._on_all_ranks("num_examples", parameters={}, ctx=ctx):
             return super().num_examples(ctx)
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -138,7 +138,7 @@ class ParallelClient(TorchAdapter, LedClient):
         if ctx.rank == 0:
             group.broadcast(_describe_call(method, parameters, ctx), source=0)
         if self._used_optimizers is None:  # the first call
-            seed_globals(ctx.seed, 0, ctx.silo)
+            seed_globals(ctx.seed, round_=0, silo=ctx.silo)
             self._check_examples(self._same_context(ctx), group)
             self._distribute(self._same_context(ctx), group)
             self._used_optimizers = WeakSet()
