@@ -12,8 +12,13 @@ from umbel.errors import UmbelError
 
 
 class ApiError(UmbelError):
-    """An error of the API server. ``status``: 0 if the server could not be reached. ``fields``: those that are invalid.
-    A policy of the cluster refuses an object with the same status as an invalid one, but names no field."""
+    """A failed request to the API server.
+
+    Attributes:
+        status: The HTTP status, or 0 if the server could not be reached.
+        fields: The invalid fields. A cluster policy rejects an object with the same status as validation does, but
+            names no field.
+    """
 
     def __init__(
         self,

@@ -27,9 +27,10 @@ JSON = "application/json"
 
 
 class HttpClient:
-    """A client for one set of credentials. After it was retired, it closes when its last call has ended.
+    """An HTTP client for one set of credentials. Once retired, it closes when its last call has ended.
 
-    ``api``: for plain requests, and for commands in pods.
+    Attributes:
+        api: The underlying client, for both plain requests and commands in pods.
     """
 
     def __init__(self, reach: Access) -> None:
@@ -56,9 +57,11 @@ class HttpClient:
 
 
 class ApiConnection:
-    """A connection to an API server that follows changes of the credentials.
+    """A connection to an API server that reloads its credentials when they change.
 
-    ``read``: returns how to reach the server. It is called again whenever ``changed`` returns another value.
+    Args:
+        read: Returns the server's address and credentials.
+        changed: Returns a version stamp. Whenever the stamp changes, ``read`` is called again.
     """
 
     def __init__(self, read: Callable[[], Access], changed: Callable[[], object]) -> None:
@@ -72,7 +75,11 @@ class ApiConnection:
 
     @property
     def access(self) -> Access:
-        """Raises AccessError if the credentials cannot be read any more."""
+        """The server's address and credentials, reloaded if they have changed.
+
+        Raises:
+            AccessError: The credentials can no longer be read.
+        """
         if self._access is None or self._changed() != self._stamp:
             self._stamp = self._changed()
             self._access = self._read()
@@ -98,7 +105,11 @@ class ApiConnection:
         content_type: str = JSON,
         accept: str = JSON,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Raises AccessError, and the errors of aiohttp."""
+        """Sends an authenticated request, and yields the open response. Errors from aiohttp propagate.
+
+        Raises:
+            AccessError: The credentials cannot be used.
+        """
         client, reach = await self._ready()
         headers = {"Accept": accept, "User-Agent": "umbel", "Content-Type": content_type, **authorization(reach)}
         url = reach.server + path + (f"?{urlencode(params)}" if params else "")
@@ -159,8 +170,11 @@ def _client(reach: Access) -> WsApiClient:
 
 
 def _session_options(reach: Access) -> dict[str, Any]:
-    """Returns options for aiohttp's sessions. The package has settings for the proxy and for the server's name in TLS,
-    but they do not hold for commands in pods. ``trust_env``: False, because `access` has chosen the proxy."""
+    """Returns the options for aiohttp sessions.
+
+    The kubernetes package has its own settings for the proxy and the TLS server name, but they do not apply to commands
+    in pods. ``trust_env`` is False because ``access`` has already chosen the proxy.
+    """
 
     async def named(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
         request.server_hostname = reach.server_name

@@ -20,8 +20,14 @@ class PluginError(Exception):
 
 
 def run_plugin(plugin: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[str, str | None]:
-    """Returns a token, a client certificate with its key, or both. ``cluster``: what a plugin may ask to be told about
-    the API server. Raises PluginError."""
+    """Runs a credential plugin, and returns a token, a client certificate with its key, or both.
+
+    Args:
+        cluster: Details of the API server, which the plugin receives if it asks for them.
+
+    Raises:
+        PluginError: The plugin fails, times out or returns no credentials.
+    """
     from kubernetes.aio.config.exec_provider import ExecProvider
     from kubernetes.aio.config.kube_config import ConfigNode
 

@@ -51,7 +51,7 @@ class Kind(NamedTuple):
     namespaced: bool = True
 
     def path(self, namespace: str | None = None, name: str | None = None) -> str:
-        """``namespace``: None for the whole cluster."""
+        """Returns the API path of an object or collection. Without a namespace, the path is cluster-wide."""
         root = "/api/" if "/" not in self.api_version else "/apis/"
         inside = f"/namespaces/{namespace}" if self.namespaced and namespace else ""
         return f"{root}{self.api_version}{inside}/{self.plural}" + (f"/{name}" if name else "")
@@ -94,10 +94,11 @@ def kind_of(obj: Mapping[str, Any]) -> Kind:
 
 
 class Kube:
-    """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`.
+    """A small asynchronous client for the Kubernetes API. It takes the same arguments as ``ApiConnection``.
 
-    ``check_write`` gets the path of each request other than GET just before it is sent, and may raise ApiError.
-    ``refused_watches``: the paths whose watches the server refuses now.
+    Attributes:
+        check_write: Called with the path just before each request other than GET. It may raise ApiError.
+        refused_watches: The paths whose watches the server currently refuses.
     """
 
     def __init__(self, read: Callable[[], Access], changed: Callable[[], object] = lambda: None) -> None:
@@ -129,7 +130,11 @@ class Kube:
 
     @classmethod
     def in_cluster(cls) -> Kube:
-        """Raises AccessError outside a pod."""
+        """Returns a client that uses the pod's service account.
+
+        Raises:
+            AccessError: This process is not in a pod.
+        """
         made = cls(pod_account, lambda: stamp(POD_ACCOUNT / "token"))
         _ = made.access  # reads the account
         return made
@@ -143,7 +148,11 @@ class Kube:
 
     @property
     def access(self) -> Access:
-        """Raises AccessError if the credentials cannot be read any more."""
+        """The server's address and current credentials.
+
+        Raises:
+            AccessError: The credentials can no longer be read.
+        """
         return self._connection.access
 
     def now(self) -> float:
@@ -173,16 +182,26 @@ class Kube:
         return next((dict(item["metadata"].get("labels") or {}) for item in page.get("items") or ()), None)
 
     async def create(self, obj: Object, *, manager: str = "") -> Object:
-        """Raises ApiError 409 if the object exists."""
+        """Creates the object, and returns the server's copy without ``managedFields``.
+
+        Raises:
+            ApiError: With status 409 if the object already exists.
+        """
         path = kind_of(obj).path(obj["metadata"].get("namespace"))
         found = dict(await self.request("POST", path, body=obj, params={"fieldManager": manager} if manager else None))
         found["metadata"].pop("managedFields", None)
         return found
 
     async def apply(self, obj: Object, *, manager: str, force: bool = True) -> Object:
-        """Applies the object on the server and returns it. ``force``: takes over fields that others own; without it,
-        such fields raise ApiError 409. The same error is raised if ``obj`` names a uid and the existing object has
-        another."""
+        """Performs a server-side apply, and returns the resulting object.
+
+        Args:
+            force: Whether to take over fields that other managers own.
+
+        Raises:
+            ApiError: With status 409 if such fields conflict and ``force`` is false, or if ``obj`` names a uid that
+                differs from the existing object's.
+        """
         return await self._apply(obj, manager, subresource="", force=force)
 
     async def apply_status(self, obj: Object, *, manager: str) -> Object:
@@ -203,8 +222,11 @@ class Kube:
         uid: str | None = None,
         grace_seconds: int | None = None,
     ) -> bool:
-        """Deletes the object, and its dependents in the background. ``uid``: deletes only the object with this uid.
-        Returns False if it did not exist."""
+        """Deletes the object, and its dependents in the background. Returns False if it did not exist.
+
+        Args:
+            uid: Deletes the object only if it has this uid.
+        """
         body: Object = {"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"}
         if uid:
             body["preconditions"] = {"uid": uid}
@@ -227,10 +249,15 @@ class Kube:
         name: str = "",
         metadata_only: bool = False,
     ) -> AsyncIterator[tuple[str, Object]]:
-        """Yields forever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
-        everything is listed again, and objects that are missing are yielded as DELETED. ``metadata_only``: the server
-        sends only the metadata. ``name``: only objects of this name, for which the rights to that name suffice. A
-        refusal is logged once, until the server answers again."""
+        """Yields events forever: LISTED for every object, SYNCED with an empty object, then each change.
+
+        After a gap everything is listed again, and missing objects are yielded as DELETED. A refusal is logged once,
+        until the server answers again.
+
+        Args:
+            name: Watches only objects of this name, which needs permissions for that name only.
+            metadata_only: Asks the server to send only each object's metadata.
+        """
         chosen = _selectors(selector, name)
         known: dict[tuple[str, str], Object] = {}
         accept, accept_list = (METADATA.format(""), METADATA.format("List")) if metadata_only else (JSON, JSON)

@@ -53,9 +53,14 @@ class _UnusableUser(Exception):
 class Access:
     """The address of a Kubernetes API server, and the credentials for it.
 
-    ``authorities``: PEM, None for the system's. ``certificate``, ``key``: PEM of a client certificate. ``namespace``:
-    the default namespace. ``proxy``: URL of the proxy that leads to the server. ``context``: its name in a kubeconfig.
-    ``impersonation``: the headers that make each request another user's.
+    Attributes:
+        authorities: The trusted CA certificates as PEM, or None for the system's CAs.
+        certificate: The client certificate as PEM.
+        key: The client certificate's key as PEM.
+        namespace: The default namespace.
+        proxy: The URL of the proxy that leads to the server.
+        context: The name of the kubeconfig context.
+        impersonation: The headers that make each request on behalf of another user.
     """
 
     server: str
@@ -87,8 +92,13 @@ def in_pod() -> bool:
 
 
 def pod_account(folder: Path = POD_ACCOUNT) -> Access:
-    """Raises AccessError outside a pod, or if the pod has no service account token. The API server is called without a
-    proxy, whatever NO_PROXY says, because a proxy leads out of the cluster."""
+    """Returns the API server's address and the credentials of the pod's service account.
+
+    The API server is called without a proxy, whatever NO_PROXY says, because a proxy leads out of the cluster.
+
+    Raises:
+        AccessError: This process is not in a pod, or the pod has no service account token.
+    """
     from kubernetes.aio.client import Configuration
     from kubernetes.aio.config.config_exception import ConfigException
     from kubernetes.aio.config.incluster_config import InClusterConfigLoader
@@ -108,9 +118,15 @@ def pod_account(folder: Path = POD_ACCOUNT) -> Access:
 
 
 def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, foreign: bool = False) -> Access:
-    """Returns the access of a context, by default the current one. If several files define an entry, the first one
-    counts. ``foreign``: others have written the file, so it must not run programs or name files here. Raises
-    AccessError."""
+    """Returns the server address and credentials of a kubeconfig context, by default the current context.
+
+    Args:
+        paths: The kubeconfig files. If several define the same entry, the first wins.
+        foreign: Whether the file is untrusted, and so must not run programs or refer to local files.
+
+    Raises:
+        AccessError: The kubeconfig cannot be read or used.
+    """
     with without_collection():
         from kubernetes.aio.config.config_exception import ConfigException
 
@@ -194,7 +210,11 @@ def _merged(paths: Iterable[Path]) -> _Config:
 
 
 def _proxy(server: str, named: str | None) -> str | None:
-    """Raises AccessError if the proxy cannot be used."""
+    """Returns the kubeconfig's ``proxy-url`` if set, and otherwise the environment's proxy for this server.
+
+    Raises:
+        AccessError: The proxy cannot be used.
+    """
     try:
         return proxies.checked("proxy-url", named, ("http", "https")) if named else usual_proxy(server)
     except proxies.ProxyError as error:

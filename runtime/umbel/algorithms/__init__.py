@@ -99,7 +99,11 @@ def strategy_of(job: FederatedJob) -> Strategy:
 
 
 def query_of(strategy: Strategy, down: Layout) -> Query:
-    """Returns what the server and a silo exchange in a round. ``down``: the model's layout."""
+    """Returns what the server and a silo exchange in a round.
+
+    Args:
+        down: The model's layout.
+    """
     if isinstance(strategy, Algorithm):
         return Query(down, tuple(strategy.broadcasts), tuple(strategy.replies))
     return Query(down)
@@ -112,10 +116,14 @@ def create(
     *,
     rounds: Mapping[str, str] | None = None,
 ) -> Strategy:
-    """``weighting``: None for the strategy's default. ``rounds``: the job's ``partialUpdates`` and ``selection``, which
-    a strategy may restrict.
+    """Looks up a strategy by name, validates its settings, and instantiates it.
 
-    Raises StrategyError if the name, a parameter or one of these settings is invalid for the strategy.
+    Args:
+        weighting: None selects the strategy's default.
+        rounds: The job's ``partialUpdates`` and ``selection``, which a strategy may restrict.
+
+    Raises:
+        StrategyError: The name, a parameter or one of these settings is invalid for the strategy.
     """
     look_up = _look_up_built_in if name in BUILT_IN else _look_up_users_class
     strategy_class, all_parameters = look_up(name, parameters)

@@ -29,12 +29,18 @@ SCALAR = "reply/"  # before the name of a scalar reply, which travels among the 
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """One call of the client's `fit`. ``change``: the trained weights minus those at the start. ``steps``: a column
-    with the steps that were done; 0 if the client does not count them. ``gradients``: a column that says whether it
-    returned a gradient, which counts as one step of ``serverLearningRate``. ``paths``: if they were recorded,
-    each client's weights after each step; none for a client whose steps are hidden or too many. ``untrained``:
-    true for the weights of each tensor that a client has neither corrected nor changed, as if it is frozen there; only
-    known if the training had a ``correction``."""
+    """The result of one call of the client's ``fit``.
+
+    Attributes:
+        change: The trained weights minus the starting weights.
+        steps: A column with the number of completed steps, or 0 if the client does not count them.
+        gradients: A column that says whether the client returned a gradient, which counts as one step of
+            ``serverLearningRate``.
+        paths: Each client's weights after each step, if recorded. Empty for a client whose steps are hidden or too
+            many.
+        untrained: True for the weights of each tensor that a client has neither corrected nor changed, as if it were
+            frozen there. Known only if the training had a ``correction``.
+    """
 
     change: Floats
     steps: Floats
@@ -63,27 +69,48 @@ class Silo(Protocol):
         """The vectors that `Algorithm.broadcasts` names."""
 
     def get(self, name: str, default: Floats | float | None = None) -> Floats:
-        """Returns a copy of what the silo keeps. ``default``: its first value; None is a vector of zeros."""
+        """Returns a copy of a value that the silo keeps between rounds.
+
+        Args:
+            default: The initial value. None means a vector of zeros.
+        """
 
     def keep(self, name: str, value: Floats) -> None:
         """Keeps a value. It counts once the server has committed a round with this update."""
 
     def fit(self, *, correction: Floats | None = None, mu: float | None = None, record: bool = False) -> Fit:
-        """Trains the global model; the result is the silo's update. Each gradient gets ``correction`` added, and
-        ``mu`` times the difference to the model with which the training began. ``record``: gives `Fit.paths`."""
+        """Trains the global model. The result is the silo's update.
+
+        Args:
+            correction: A vector that is added to each gradient.
+            mu: Adds ``mu`` times the difference from the starting model to each gradient.
+            record: Whether to fill ``Fit.paths``.
+        """
 
     def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
-        """Trains a model that stays in the silo, in the time that `fit` has left. ``mu`` pulls towards the global
-        model. ``after_step`` gets a client's row and the change of its weights, and may return those from which it goes
-        on. That change and `Fit.change` count from the weights that were set last."""
+        """Trains a model that stays in the silo, in the time that ``fit`` has left.
+
+        Args:
+            mu: The strength of the pull towards the global model.
+            after_step: Receives a client's row and the change of its weights, and may return the weights from which to
+                continue. That change and ``Fit.change`` are relative to the weights that were set last.
+        """
 
 
 @dataclass(frozen=True, slots=True)
 class Total:
-    """A closed round. ``model``: the global model before it. ``update``, ``replies``: weighted means over the
-    ``members`` silos whose updates count. ``population``: the number of all training silos. ``round``: the round's
-    number, from 1. ``tensors``: where each trained tensor lies in a vector. ``scalars``: the weighted mean of each of
-    `Algorithm.scalar_replies`."""
+    """The aggregated result of a closed round.
+
+    Attributes:
+        model: The global model before the round.
+        update: The weighted mean of the updates.
+        replies: The weighted mean of each reply.
+        members: The number of silos whose updates count. The means are taken over these silos.
+        population: The number of all training silos.
+        round: The round's number, starting at 1.
+        tensors: Each trained tensor's position in a vector.
+        scalars: The weighted mean of each of ``Algorithm.scalar_replies``.
+    """
 
     model: Floats
     update: Floats

@@ -19,7 +19,7 @@ class Median(FedAvg, SingleUpdateStrategy):
 class TrimmedMean(FedAvg, SingleUpdateStrategy):
     """A strategy that adds η times the trimmed mean of each component to the model (Yin 2018).
 
-    ``trim``: the share of the values that is dropped at each end.
+    The strategy parameter ``trim`` is the share of the values that is dropped at each end.
     """
 
     def combine(self, values: Floats) -> Floats:

@@ -20,10 +20,14 @@ from umbel.tables.table import table_of
 def summarize_basis(
     silos: Silos, ctx: ProgramContext, index: int, sums: Mapping[str, Any], needed: int = 0
 ) -> dict[str, Any]:
-    """Returns the numbers of silos and rows behind a result. Raises ProgramError if too few silos take part.
+    """Returns the numbers of silos and rows behind a result.
 
-    ``sums`` has ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a model needs: in each silo,
-    or in the sum if the rules apply to that.
+    Args:
+        sums: The summed counts ``silos``, ``rows`` and ``dropped``.
+        needed: The number of rows that a model needs: in each silo, or in total if the rules apply to the sum.
+
+    Raises:
+        ProgramError: Too few silos take part.
     """
     taking_part = int(sums["silos"])
     needed_in_each = silo_minimum(ctx, needed)
@@ -64,7 +68,14 @@ def ask_why_absent(
 def check_enough(
     ctx: ProgramContext, silos: int, rows: int, needed: int, not_collected: Mapping[str, Any], unit: str = "rows"
 ) -> None:
-    """Raises ProgramError unless enough silos take part, with enough rows. ``unit``: what ``rows`` counts."""
+    """Checks that enough silos take part in a step, with enough rows.
+
+    Args:
+        unit: What ``rows`` counts, for the error message.
+
+    Raises:
+        ProgramError: There are too few silos or rows.
+    """
     needed_in_each = silo_minimum(ctx, needed)
     remedy = "leave out columns that are often missing, or widen `where`"
     absent = not_collected.get("notCollected")

@@ -66,7 +66,11 @@ class BySiloQuestions:
     def own_estimates(
         self, ctx: QuestionContext, *, step: int, silos: list[str], terms: list[str], references: Mapping[str, Any]
     ) -> dict[str, Any]:
-        """The estimate, standard error, rows and step of each term, or zeros. ``references``: the pooled model's."""
+        """Returns this silo's estimate, standard error, row count and rounding step for each term, or zeros.
+
+        Args:
+            references: The pooled model's reference levels.
+        """
         if not ctx.by_silo:
             raise Refusal("NotApproved", "the job has no spec.results.bySilo")
         if silos.count(ctx.silo) != 1:

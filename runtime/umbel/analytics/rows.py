@@ -59,7 +59,11 @@ def find_uncollected_columns(analysis: Analysis, index: int, settings: TableSett
 
 
 def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
-    """Raises Refusal unless the approved analysis has a step of one of these kinds at this index."""
+    """Returns the approved analysis, and its step at this index.
+
+    Raises:
+        Refusal: There is no step of one of these kinds at this index.
+    """
     analysis = analysis_of(ctx)
     step = analysis.steps[index].settings if type(index) is int and 0 <= index < len(analysis.steps) else None
     if not isinstance(step, kinds):

@@ -14,9 +14,12 @@ from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Tr
 
 
 class SumKind(NamedTuple):
-    """A kind of sums. ``questions`` is a regular expression for the names of those that they answer.
+    """One kind of sums that a silo can send.
 
-    ``results``: the rules under which they are sent, or None for both. ``by_silo``: only with ``results.bySilo``.
+    Attributes:
+        questions: A regular expression for the names of the questions that these sums answer.
+        results: The disclosure rules under which the sums are sent, or None for both rule sets.
+        by_silo: Whether the sums are sent only with ``results.bySilo``.
     """
 
     text: str

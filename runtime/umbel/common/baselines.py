@@ -32,9 +32,11 @@ Setup = Mapping[str, str]  # what a training depends on: a text for some or all 
 
 @dataclass(frozen=True)
 class BaselineMetrics:
-    """How a model did on one silo's held-out examples.
+    """A model's metrics on one silo's held-out examples.
 
-    ``data``: the data digest, or "". ``withheld``: the metrics that a table by silo would not show.
+    Attributes:
+        data: The data digest, or "".
+        withheld: The metrics that a per-silo table would not show.
     """
 
     data: str
@@ -50,7 +52,8 @@ class BaselineMetrics:
 class MetricExtremes:
     """The lowest and the highest value of each metric over a trial's rounds. A job says which of the two is better.
 
-    ``of_shown``: the same for those values that a table by silo would show.
+    Attributes:
+        of_shown: The extremes among the values that a per-silo table would show.
     """
 
     of_all: Ranges = field(default_factory=dict)
@@ -86,7 +89,12 @@ def _widen_ranges(ranges: Ranges, values: Mapping[str, float]) -> Ranges:
 
 @dataclass(frozen=True)
 class TrialMetrics:
-    """What a silo's trial has measured. ``last``: its last evaluation. A trial of Umbel 0.7 has no ``extremes``."""
+    """What a silo's trial has measured.
+
+    Attributes:
+        last: The trial's last evaluation.
+        extremes: None for a trial run by Umbel 0.7.
+    """
 
     last: BaselineMetrics
     extremes: MetricExtremes | None = None
@@ -139,12 +147,20 @@ def name_initial_model(uri: str | None) -> str:
 
 
 def describe_training(config: Mapping[str, object], seed: int, rounds: int, initial: str) -> dict[str, str]:
-    """Returns the parts of a setup that a server tells its silos. ``initial``: from `name_initial_model`."""
+    """Returns the parts of a setup that a server sends to its silos.
+
+    Args:
+        initial: The result of ``name_initial_model``.
+    """
     return {"config": _digest(config), "seed": str(seed), "rounds": str(rounds), "initial": initial}
 
 
 def describe_code(image: str, code: str) -> dict[str, str]:
-    """Returns the parts of a setup that an agent knows. ``code``: the module, or the script with its arguments."""
+    """Returns the parts of a setup that an agent knows.
+
+    Args:
+        code: The module, or the script with its arguments.
+    """
     return {"image": image, "code": _digest(code)}
 
 

@@ -10,7 +10,9 @@ def format_table(
 ) -> list[str]:
     """Returns the table's lines, without trailing spaces. All rows must have the same length.
 
-    ``right_from``: the columns from this index on are aligned to the right. ``gap``: the spaces between two columns.
+    Args:
+        right_from: Columns from this index on are right-aligned.
+        gap: The number of spaces between columns.
     """
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = []

@@ -51,7 +51,11 @@ class Failure:
 
     @classmethod
     def of(cls, error: BaseException, client: str = "") -> Failure:
-        """``client``: the job's client as ``module:object``, whose package is the job's code even if installed."""
+        """Classifies an exception, and records its type and location.
+
+        Args:
+            client: The job's client as ``module:object``. Its package counts as the job's code even if it is installed.
+        """
         return cls(reason_of(error), exception_text(error, client))
 
     @classmethod

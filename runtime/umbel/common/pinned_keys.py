@@ -31,7 +31,11 @@ class PinnedKeys:
         self._admitted: dict[str, set[str]] = {}
 
     def admits(self, member: str, certificate: bytes) -> bool:
-        """``certificate``: the caller's, as PEM or DER, which TLS has verified."""
+        """Returns whether the member may connect with this certificate's key, and remembers a silo's admitted key.
+
+        Args:
+            certificate: The caller's certificate as PEM or DER, already verified by TLS.
+        """
         if "/" in member:  # the devices of a pool share a key
             return True
         key = _key_of(certificate)
@@ -41,7 +45,11 @@ class PinnedKeys:
         return True
 
     def replace(self, pins: Mapping[str, str]) -> frozenset[str]:
-        """``pins``: a `fingerprint` by silo. Returns the silos that have called with a key that is revoked now."""
+        """Replaces all pins, and returns the silos that have connected with a key that is now revoked.
+
+        Args:
+            pins: Each silo's key ``fingerprint``.
+        """
         self._pins = pins
         revoked = frozenset(silo for silo, pin in pins.items() if self._admitted.get(silo, set()) - {pin})
         for silo in revoked:

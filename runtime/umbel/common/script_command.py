@@ -42,7 +42,11 @@ class ValueFault(NamedTuple):
 
 
 class ScriptCommand(NamedTuple):
-    """The fields ``script``, ``args`` and ``sample`` of spec.app. ``values``: the text for each ``{key}`` in them."""
+    """The fields ``script``, ``args`` and ``sample`` of spec.app.
+
+    Attributes:
+        values: The replacement for each ``{key}`` placeholder in those fields.
+    """
 
     script: str
     args: tuple[str, ...] = ()

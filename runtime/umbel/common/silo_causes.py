@@ -23,9 +23,13 @@ TAKING_SNAPSHOT: Final = "TakingSnapshot"
 
 
 class Cause(NamedTuple):
-    """Why a silo's client does not run. ``text`` has ``{}`` for the names of silos. ``failure``: the reason of a
-    `Failure` that comes with it, and that says less than this does. ``afterwards``: the remedy once the job has ended,
-    if the other one is to wait."""
+    """Why a silo's client does not run.
+
+    Attributes:
+        text: The explanation, with a ``{}`` placeholder for the silo names.
+        failure: The less specific ``Failure`` reason that accompanies this cause.
+        afterwards: The remedy once the job has ended, if ``remedy`` is to wait.
+    """
 
     text: str
     remedy: str

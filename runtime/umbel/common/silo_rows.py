@@ -84,9 +84,11 @@ NOT_IN_A_ROUND = "no round was committed, or the silo was absent, too late, refu
 class SiloRow:
     """What is known about one listed silo. An empty field means none, or unknown.
 
-    ``failure`` is one of `umbel.common.failure.REASONS`. ``rounds`` says in how many of the committed rounds the silo
-    was, or for a test silo in how many evaluations. It is set only once the job has ended. ``reason``: why it is
-    not connected, as far as a hub knows.
+    Attributes:
+        failure: One of ``umbel.common.failure.REASONS``.
+        rounds: In how many of the committed rounds the silo took part, or for a test silo in how many evaluations. Set
+            only once the job has ended.
+        reason: Why the silo is not connected, as far as the hub knows.
     """
 
     name: str

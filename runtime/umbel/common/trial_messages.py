@@ -24,9 +24,15 @@ MODEL = "alone.safetensors"
 
 @dataclass(frozen=True, slots=True)
 class TrialRequest:
-    """A silo's part of a job. ``data``, ``state``, ``paths``, ``secret_env``: as the options of `umbel client`.
-    ``train``: the whole training, and not only a few steps. ``keeps``: write the model into ``model_folder``, or else
-    into ``state``, and print the `TrialFacts`."""
+    """A request to run one silo's part of a job as a trial.
+
+    The fields ``data``, ``state``, ``paths`` and ``secret_env`` correspond to the options of ``umbel client``.
+
+    Attributes:
+        train: Whether to run the whole training instead of a few steps.
+        keeps: Whether to save the model and print the ``TrialFacts``.
+        model_folder: Where to save the model. Defaults to ``state``.
+    """
 
     manifest: Mapping[str, Any]
     silo: str
@@ -53,10 +59,12 @@ class TrialRequest:
 
 @dataclass(frozen=True)
 class TrialFacts:
-    """What a whole trial tells the agent at its end.
+    """What a full trial reports to the agent when it ends.
 
-    ``last``: the last evaluation, without metrics if there was none. ``no_digest_because``: why it has no digest.
-    ``extremes``: of all evaluations; None from a trial of Umbel 0.7.
+    Attributes:
+        last: The last evaluation. It has no metrics if the trial never evaluated.
+        no_digest_because: Why that evaluation has no data digest.
+        extremes: The extremes over all evaluations, or None for a trial run by Umbel 0.7.
     """
 
     last: BaselineMetrics
@@ -70,7 +78,7 @@ class TrialFacts:
 
 
 def result_line(evaluations: Iterable[tuple[int, Mapping[str, float]]]) -> str:
-    """``evaluations``: each with its round."""
+    """Formats (round, metrics) pairs as the result line of a trial's output."""
     return RESULT + json.dumps(dict(evaluations))
 
 

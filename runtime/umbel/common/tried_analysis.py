@@ -25,9 +25,13 @@ def list_table_warnings(facts: Mapping[str, str], dataset: str) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class TriedAnalysis:
-    """The ``faults`` for which the silo would refuse the job's questions, or else the ``result`` of its rows alone.
+    """The outcome of trying an analysis in one silo.
 
-    ``sums``: a sentence for each kind of sums that the job would send. ``facts``: how the table was read.
+    Attributes:
+        faults: Why the silo would refuse the job's questions.
+        result: The result for this silo's rows alone, if there are no faults.
+        sums: One sentence for each kind of sums that the job would send.
+        facts: How the table was read.
     """
 
     faults: list[str] = field(default_factory=list)

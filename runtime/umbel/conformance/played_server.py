@@ -19,8 +19,10 @@ from umbel.wire.transport import Broadcast, Bytes, Refusal
 class ReceivedUpdate:
     """An update that the client under test has uploaded.
 
-    ``whole`` is true if its commit has arrived with the right digest. ``fault`` says why the upload cannot be read. The
-    check sets ``answer`` to an Ack, or to the name of a status.
+    Attributes:
+        whole: Whether its commit has arrived with the right digest.
+        fault: Why the upload cannot be read.
+        answer: The check sets this to an Ack, or to the name of a status.
     """
 
     header: pb.UpdateHeader
@@ -68,10 +70,13 @@ class PlayedSession:
 
 
 class PlayedServer:
-    """A `Service` that does only what a check tells it to.
+    """A ``Service`` that does only what a check tells it to.
 
-    ``to_cut`` is the number of coming uploads that break off. ``fetches`` lists the versions of the model that the
-    client has fetched. ``model`` is sent for every version. ``refused`` lists why requests were refused.
+    Attributes:
+        fetches: The model versions that the client has fetched.
+        to_cut: The number of upcoming uploads to interrupt.
+        model: The model that is sent for every version.
+        refused: The reason for each refused request.
     """
 
     def __init__(self, uid: str, model: Broadcast) -> None:

@@ -33,8 +33,9 @@ PLACEHOLDERS = ("{url}", "{name}", "{tls}", "{silo}", "{folder}")
 class Result:
     """The result of one check.
 
-    ``fault`` is empty if the client has passed. ``note`` says what could not be tested, or which optional behavior the
-    client lacks.
+    Attributes:
+        fault: Empty if the client has passed.
+        note: What could not be tested, or which optional behavior the client lacks.
     """
 
     check: str
@@ -47,9 +48,12 @@ class Result:
 class Candidate:
     """The client under test, and how to run it.
 
-    ``command`` starts the client, and contains `PLACEHOLDERS`. ``scheme`` selects the transport. ``patience`` is the
-    number of seconds that a training may take. ``silo`` is the name in the client's certificate. ``at_once`` checks run
-    at the same time.
+    Attributes:
+        command: The command that starts the client, with ``PLACEHOLDERS``.
+        scheme: The URL scheme, which selects the transport.
+        patience: The timeout for a training, in seconds.
+        silo: The name in the client's certificate.
+        at_once: The number of checks that run concurrently.
     """
 
     command: Sequence[str]
@@ -66,9 +70,14 @@ def names() -> list[str]:
 async def run(
     job: FederatedJob, source: Path, folder: Path, candidate: Candidate, only: Sequence[str]
 ) -> AsyncIterator[Result]:
-    """Yields the result of each check. ``source``: the folder with the job's module. ``folder``: for all files.
+    """Runs the conformance checks, and yields each result.
 
-    Raises InitialModelError and others of `starting_state`.
+    Args:
+        source: The folder with the job's module.
+        folder: The working directory for all files.
+
+    Raises:
+        InitialModelError: There is no usable initial model. Other errors of ``starting_state`` also propagate.
     """
     if job.spec.app.program:
         raise CliError("there are no checks of a client that answers questions; use a job that trains")
@@ -118,7 +127,11 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
 async def _scenario(
     subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str
 ) -> AsyncIterator[Scenario]:
-    """Start a server and the client. ``wrong``: what is not right about the server's certificate."""
+    """Starts a server and the client for one check.
+
+    Args:
+        wrong: The deliberate defect of the server's certificate, if any.
+    """
     metadata = subject.job.metadata
     ca = pki.Authority.create(folder / "ca")
     name = pki.server_name(metadata.name, metadata.namespace)

@@ -43,7 +43,7 @@ class NotImplementedByClient(ClientFault):
 
 @dataclass(frozen=True)
 class Subject:
-    """The job of all checks. ``model``: the initial one."""
+    """The job that all checks use, with its initial model."""
 
     job: FederatedJob
     strategy: Strategy
@@ -72,7 +72,14 @@ class Scenario:
         self._output = output
 
     async def within(self, awaited: Awaitable[Value], what: str, seconds: float | None = None) -> Value:
-        """Raises ClientFault if it takes too long, or if the client's process ends before."""
+        """Awaits a result with a timeout.
+
+        Args:
+            what: The awaited event, for the error message.
+
+        Raises:
+            ClientFault: The timeout expires, or the client's process ends first.
+        """
         wanted = asyncio.ensure_future(awaited)
         ended = asyncio.ensure_future(self.process.wait())
         limit = self.patience if seconds is None else seconds
@@ -123,8 +130,11 @@ class Scenario:
         return message
 
     async def news(self, session: PlayedSession, late: int = 0) -> pb.ClientMessage | None:
-        """Returns the next message of a client that has joined, which may send a new Declare at any time. ``late``: a
-        round that it may decline."""
+        """Returns a joined client's next message. Skips Declare, which the client may send again at any time.
+
+        Args:
+            late: A round that the client may decline. That message is skipped too.
+        """
         while (message := await session.messages.get()) is not None:
             if message.WhichOneof("kind") != "declare" and not (late and message.decline.round == late):
                 break
@@ -172,7 +182,12 @@ class Scenario:
         seconds: float = 0.0,
         mu: float | None = None,
     ) -> None:
-        """Send a task. Without ``seconds``, its deadline is far away. ``mu``: it is one of FedProx."""
+        """Sends a task to the client.
+
+        Args:
+            seconds: The time until the deadline. By default the deadline is far away.
+            mu: Makes it a FedProx task with this parameter.
+        """
         of = self._subject
         left = seconds or 10 * self.patience
         action = do.SendTask(
@@ -199,7 +214,11 @@ class Scenario:
         session.send(messages.cancel(do.SendCancel(silo="", session=0, round=round, attempt=1, evaluation=False)))
 
     async def round(self, session: PlayedSession, round: int, *, late: int = 0) -> None:
-        """Send a task, and accept its update. ``late``: as for `update`."""
+        """Sends a task, and accepts its update.
+
+        Args:
+            late: See ``update``.
+        """
         self.give(session, round)
         (await self.update(session, round, late=late)).answer.set_result(ACCEPTED)
 
@@ -231,8 +250,11 @@ class Scenario:
         return bool(np.linalg.norm(flat[0] - flat[1]) < np.linalg.norm(flat[1]) / 2)
 
     async def update(self, session: PlayedSession, round: int, *, epoch: int = 1, late: int = 0) -> ReceivedUpdate:
-        """Wait for the update of a round, and check everything that a server checks. ``late``: another round, whose
-        update may still come and is not wanted."""
+        """Waits for a round's update, and validates it as a server would.
+
+        Args:
+            late: Another round, whose update may still arrive and is then rejected.
+        """
         declined = asyncio.ensure_future(self.news(session, late))
         try:
             while True:

@@ -125,7 +125,14 @@ def _as_blocks(values: Values) -> Values:
 
 
 def _as_rows(encoded: Bytes, count: int) -> Bytes:
-    """``count``: the number of values in ``encoded``. Raises ValueError if it is shorter, which no kernel checks."""
+    """Returns a view of the encoded bytes with one row per whole block.
+
+    Args:
+        count: The number of encoded values.
+
+    Raises:
+        ValueError: ``encoded`` is too short, which no kernel checks.
+    """
     blocks = _count_whole_blocks(count)
     return encoded[: BLOCK_BYTES * blocks].reshape(blocks, BLOCK_BYTES)
 

@@ -81,8 +81,13 @@ def value_of(metric: str, shares: Floats) -> float:
 
 
 def is_only_noise(metric: str, shares: Floats, noise: float) -> bool:
-    """Whether the sum of a ratio's counts is within three standard deviations of zero, as it is if no silo has counted
-    anything. ``noise``: the standard deviation of each share."""
+    """Returns whether the sum of a ratio's counts is within three standard deviations of zero.
+
+    That is the expected result if no silo has counted anything.
+
+    Args:
+        noise: The standard deviation of each share.
+    """
     return metric != ACCURACY and bool(shares.sum() < 3 * noise * math.sqrt(len(shares)))
 
 

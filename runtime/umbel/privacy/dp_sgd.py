@@ -10,15 +10,18 @@ from umbel.privacy.rdp_accountant import Allowance
 
 @dataclass(slots=True)
 class DpSgd:
-    """The settings of DP-SGD for one call of the user's code.
+    """The DP-SGD settings for one call of the user's code.
 
-    ``clip``: the bound for the norm of one example's gradient. ``limits``: the call may cost at most each of these.
-    ``secret``: False in a simulation, whose noise and batches follow the seed. ``tight``: see `Noise.tight`.
-    ``declared_loss``: the site demands Umbel's own loop. ``persons``: the protected unit is a person. ``metrics``:
-    the ranges of those that the job releases.
-
-    The adapter sets ``noise_multiplier`` once it has made sure that all of the call's training is DP-SGD with that
-    noise. Otherwise the result is not sent.
+    Attributes:
+        clip: The maximum norm of one example's gradient.
+        limits: The call's privacy cost must stay within each of these allowances.
+        secret: False in a simulation, whose noise and batches follow the seed.
+        noise_multiplier: Set by the adapter once it has verified that all of the call's training is DP-SGD with this
+            noise. Otherwise the result is not sent.
+        tight: See ``Noise.tight``.
+        declared_loss: Whether the site requires Umbel's own training loop.
+        persons: Whether the privacy unit is a person.
+        metrics: The range of each metric that the job releases.
     """
 
     clip: float

@@ -27,7 +27,11 @@ def fingerprint(key: Ed25519PublicKey) -> str:
 
 
 def endorse(agent: Ed25519PrivateKey, job_uid: str, terms_digest: bytes, silo: str, client: PublicKeyTypes) -> str:
-    """``client``: the key of the client's certificate."""
+    """Signs a client's key for one job, and returns the agent's public key followed by the signature, in hex.
+
+    Args:
+        client: The public key in the client's certificate.
+    """
     return (agent.public_key().public_bytes_raw() + agent.sign(_statement(job_uid, terms_digest, silo, client))).hex()
 
 

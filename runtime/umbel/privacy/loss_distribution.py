@@ -49,7 +49,9 @@ class Grid:
 class LossDistribution:
     """A probability distribution of the privacy loss, on a grid.
 
-    ``masses``: the probability of each loss of the grid. ``infinite``: that of an infinite loss.
+    Attributes:
+        masses: The probability of each loss on the grid.
+        infinite: The probability of an infinite loss.
     """
 
     grid: Grid
@@ -156,9 +158,11 @@ def _normal_masses(edges: Values) -> Values:
 def _discretize(grid: Grid, dataset: Values, neighbor: Values) -> LossDistribution:
     """Moves the mass of each interval to its two ends, in a way that keeps its probability under both datasets.
 
-    ``dataset``, ``neighbor``: each one's probability of a loss below, between and above the points of the grid.
-
     If the losses from 0 to log 2 have the probabilities 0.4 and 0.3, each end gets 0.2, since 0.2 + 0.2 / 2 = 0.3.
+
+    Args:
+        dataset: The probabilities of a loss below, between and above the grid points.
+        neighbor: The same probabilities under the neighboring dataset.
     """
     inside = dataset[1:-1]
     # For the interval from a to b, solve lower + upper = inside and lower · e^−a + upper · e^−b = neighbor.

@@ -39,8 +39,11 @@ def grid_step(deviation: float) -> float:
 class Noise:
     """The source of a job's Gaussian noise, which knows how much each release needs.
 
-    ``seed``: only a simulation has one, and is not private. ``ledger_order``, ``declared_loss``: as in `PrivacyFile`.
-    ``state``: the state folder of a real silo.
+    Attributes:
+        seed: Set only in a simulation, which is not private.
+        ledger_order: See ``PrivacyFile``.
+        state: A real silo's state directory.
+        declared_loss: See ``PrivacyFile``.
     """
 
     terms: NoiseTerms
@@ -84,7 +87,11 @@ class Noise:
         return {name: multiplier * sensitivity for name, sensitivity in sensitivities.items()}
 
     def add_to(self, sums: NDArray[np.float64], deviation: float, *stream: object) -> NDArray[np.float64]:
-        """Returns exact sums with noise, as they may be released. ``stream``: see `normal`."""
+        """Adds noise to exact sums, and returns values that may be released.
+
+        Args:
+            *stream: See ``normal``.
+        """
         noisy = sums + deviation * self.normal(len(sums), *stream)
         if self.seed is not None:  # a simulation has nothing to hide
             return noisy
@@ -92,7 +99,11 @@ class Noise:
         return np.rint(noisy / step) * step
 
     def normal(self, count: int, *stream: object) -> NDArray[np.float64]:
-        """Returns standard normal values. ``stream``: labels, such as the round, that seed a simulation's draw."""
+        """Draws standard normal values.
+
+        Args:
+            *stream: Labels, such as the round, that seed a simulation's draw.
+        """
         if self.seed is not None:
             stream_keys = [zlib.crc32(str(label).encode()) for label in stream]  # `hash` differs between processes
             return np.random.default_rng([self.seed, *stream_keys]).normal(size=count)

@@ -78,7 +78,12 @@ class ParticipationCount:
 
 
 def _read_counts(path: Path) -> dict[str, int]:
-    """Raises OSError or ValueError."""
+    """Returns the stored participation counts, which are empty if the file does not exist.
+
+    Raises:
+        OSError: The file cannot be read.
+        ValueError: The file is corrupt.
+    """
     try:
         counts = json.loads(path.read_bytes())
     except FileNotFoundError:

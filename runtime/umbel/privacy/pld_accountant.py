@@ -44,8 +44,15 @@ class NoiseSchedule:
 
 
 def tight_multiplier(terms: NoiseTerms, state: str, rate: float, steps: int) -> float:
-    """Returns the noise multiplier of an attempt. ``state``: the silo's state folder; "" in a simulation or a dry run,
-    where each schedule counts as the first. Raises DamagedSchedule or OSError."""
+    """Returns the noise multiplier of an attempt.
+
+    Args:
+        state: The silo's state directory, or "" in a simulation or dry run, where each schedule counts as the first.
+
+    Raises:
+        DamagedSchedule: The stored schedule is corrupt.
+        OSError: The schedule cannot be read or written.
+    """
     path = Path(state, FILE)
     schedules = _read_schedules(path) if state else {}
     first = schedules.get(terms.text)

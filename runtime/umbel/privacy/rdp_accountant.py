@@ -33,7 +33,9 @@ def _conversion_term(order: float, delta: float) -> float:
 def gaussian_epsilon(precision: float, delta: float) -> float:
     """Returns the ε of several releases with Gaussian noise, at the best order.
 
-    ``precision``: their sum of 1/z², where z is the noise's standard deviation divided by the sensitivity.
+    Args:
+        precision: The sum of 1/z² over the releases, where z is the noise's standard deviation divided by the
+            sensitivity.
     """
     return min(epsilon_at(order, order * precision / 2, delta) for order in ORDERS)
 
@@ -73,8 +75,13 @@ class Allowance:
 
 @dataclass(frozen=True, slots=True)
 class BudgetPlan:
-    """The way in which a job divides its budget among its attempts. ``training``, ``evaluation``: the share of one
-    attempt. ``trainings``, ``evaluations``: how many attempts there may be.
+    """How a job divides its privacy budget among its attempts.
+
+    Attributes:
+        training: The share of one training attempt.
+        evaluation: The share of one evaluation attempt.
+        trainings: The maximum number of training attempts.
+        evaluations: The maximum number of evaluation attempts.
     """
 
     training: float

@@ -13,8 +13,12 @@ FILE = "sent-evaluation.json"
 
 @dataclass(frozen=True)
 class SentEvaluation:
-    """The noisy ``metrics`` of one model. ``model_digest`` is the task's. ``model_sha256`` is that of the bytes which
-    the silo got, in hexadecimal digits; only a secure sum needs it."""
+    """The noisy metrics of one model.
+
+    Attributes:
+        model_digest: The digest named in the task.
+        model_sha256: The hex digest of the bytes that the silo received. Only secure aggregation needs it.
+    """
 
     job_uid: str
     round: int
@@ -35,5 +39,9 @@ class SentEvaluation:
             return None
 
     def save(self, state: Path) -> None:
-        """Raises OSError."""
+        """Durably replaces the evaluation stored in the state directory.
+
+        Raises:
+            OSError: The file cannot be written.
+        """
         files.replace(state / FILE, json.dumps(asdict(self)).encode(), durable=True)

@@ -40,7 +40,11 @@ class StoredBudget:
         return self._spent
 
     def has_room(self, kind: str, round_: int) -> bool:
-        """Whether the budget allows one more attempt. ``kind``: trainings or evaluations."""
+        """Returns whether the budget allows one more attempt.
+
+        Args:
+            kind: "trainings" or "evaluations".
+        """
         return self._get_spent(round_)[kind] < self._max_attempts[kind]
 
     def charge(self, kind: str, round_: int) -> None:

@@ -44,7 +44,11 @@ class UploadNote:
         return 0 < oldest_round <= self._inherited_round
 
     def write(self, round_: int) -> None:
-        """Raises OSError, and then the update must not be sent."""
+        """Durably records that this round's update is about to be uploaded.
+
+        Raises:
+            OSError: The note cannot be written. The update must not be sent in that case.
+        """
         files.replace(self._path, f"{self._job_uid} {round_}".encode(), durable=True)
         self._inherited_round = 0  # this task was not declined, so the earlier update cannot count any more
 

@@ -82,7 +82,11 @@ class AnsweringCode:
             raise CodeFault(f"spec.app.client: the process that imported it {error}", error.why) from None
 
     async def answer(self, job: str, name: str, payload: bytes) -> Answer | Refusal:
-        """Raises CodeFault."""
+        """Logs a question, and returns the answer or refusal of the user's code. Questions run one at a time.
+
+        Raises:
+            CodeFault: The user's code failed.
+        """
         async with self._turn:
             try:
                 self._log.admit(job, name, payload)

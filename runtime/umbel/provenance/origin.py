@@ -29,10 +29,12 @@ UNRECORDED_RELEASE = "0.5.0 or earlier"
 class Origin:
     """How a job's model was made, as its server or simulation stores it.
 
-    ``made_by``: `HUB`, `RUN` or `SIMULATION`. ``releases``: each one that has run the job, in order.
-
-    ``outcome`` and the fields after it are empty until the job has ended. ``edits``: the values that were changed
-    while it ran. ``tensors``: those of the final model, so that a report need not read that.
+    Attributes:
+        made_by: ``HUB``, ``RUN`` or ``SIMULATION``.
+        releases: Each Umbel release that has run the job, in order.
+        outcome: Empty until the job has ended, like all fields after it.
+        edits: The values that were changed while the job ran.
+        tensors: A description of the final model's tensors, so that a report need not read the model.
     """
 
     uid: str
@@ -52,13 +54,22 @@ class Origin:
     gains: dict[str, list[dict[str, Any]]] = field(default_factory=dict)  # under the round of the last model
 
     def with_ending(self, outcome: str, message: str, rows: Iterable[SiloRow]) -> Origin:
-        """``message``: the job's last. Of a silo's row, only its part in the rounds is kept."""
+        """Returns a copy that records how the job ended.
+
+        Args:
+            message: The job's final status message.
+            rows: The silo table. Only each silo's name and participation are kept.
+        """
         silos = [{"name": row.name, "rounds": row.rounds} for row in rows]
         return replace(self, outcome=outcome, script_resumed=RESUMED in message, silos=silos)
 
 
 def start_origin(state: Path, job: FederatedJob, uid: str, made_by: str, *, has_rounds: bool) -> Origin:
-    """Returns the origin for a process that starts or continues the job. ``has_rounds``: some are committed already."""
+    """Returns the origin for a process that starts or continues the job.
+
+    Args:
+        has_rounds: Whether any round is already committed.
+    """
     releases = _read_releases(state, uid)
     earlier_job = EarlierJob.from_environment() if job.spec.continue_from else None
     if not releases and earlier_job is not None:
@@ -82,7 +93,11 @@ def read_code(state: Path, uid: str) -> dict[str, str]:
 
 
 def write_origin(state: Path, origin: Origin) -> None:
-    """Raises OSError."""
+    """Stores the origin durably in the state directory.
+
+    Raises:
+        OSError: The file cannot be written.
+    """
     state.mkdir(parents=True, exist_ok=True)
     files.replace(state / FILE, json.dumps(asdict(origin)).encode(), durable=True)
 

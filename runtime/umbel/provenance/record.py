@@ -60,7 +60,11 @@ def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
 
 
 def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors: Mapping[str, Any]) -> Record:
-    """Returns the record of the model after ``round``. ``tensors``: from `digest.describe_tensors`."""
+    """Returns the record of the model after ``round``.
+
+    Args:
+        tensors: The result of ``digest.describe_tensors``.
+    """
     attempts = [attempt for attempt in history if attempt["round"] <= round]
     committed = {attempt["round"]: attempt for attempt in attempts if attempt.get("outcome") == "Committed"}
     last = committed.get(round, {})
@@ -114,7 +118,11 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
 
 
 def narrow_record(record: Record, config: Mapping[str, Any]) -> Record:
-    """Returns a silo's copy, which has neither names nor counts of other silos. ``config``: that silo's."""
+    """Returns a silo's copy of the record, which has neither names nor counts of other silos.
+
+    Args:
+        config: The configuration that this silo's code receives.
+    """
     narrowed = {name: record[name] for name in _SILO_MAY_KNOW}
     narrowed["metrics"] = {"evaluate": record["metrics"]["evaluate"]}
     narrowed |= {name: record[name] for name in ("metricNoise", "pooledMetrics", "restoredRound") if name in record}

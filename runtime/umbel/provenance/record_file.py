@@ -31,7 +31,14 @@ def encode_record(record: Record) -> bytes:
 
 
 def write_record(model: Path, record: Record | None) -> None:
-    """``record``: None removes the one that an earlier model of this name has left. Raises OSError."""
+    """Writes the record next to the model file.
+
+    Args:
+        record: None removes a record left by an earlier model of the same name.
+
+    Raises:
+        OSError: The file cannot be written or removed.
+    """
     if record is None:
         locate_record(model).unlink(missing_ok=True)
     else:
@@ -52,7 +59,11 @@ def parse_record(content: bytes) -> Record | None:
 
 
 def read_record(path: Path) -> Record:
-    """Raises CliError."""
+    """Reads a model's record, and checks its format version.
+
+    Raises:
+        CliError: The file is unreadable, is not a record, or is from a later release.
+    """
     remedy = f"name the *{SUFFIX} that came with the model"
     try:
         record = parse_record(path.read_bytes())

@@ -41,7 +41,11 @@ def redact_manifest(job: FederatedJob) -> dict[str, Any]:
 
 
 def narrow_to_silo(manifest: Mapping[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the part of a redacted manifest that a silo may know. ``config``: the one that this silo's code gets."""
+    """Returns the part of a redacted manifest that a silo may know.
+
+    Args:
+        config: The configuration that this silo's code receives.
+    """
     spec = {name: value for name, value in manifest["spec"].items() if name in SILO_MAY_KNOW}
     spec["app"] = {**spec["app"], "config": redact_values(config)}
     spec["model"] = {"localParameters": manifest["spec"]["model"]["localParameters"]}

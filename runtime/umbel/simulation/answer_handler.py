@@ -58,7 +58,12 @@ class AnswerHandler:
         self._min_examples = spec.privacy.min_examples * spec.results.by_silo
 
     def update(self, task: SimulatedTask, silo: str, received: ReceivedReplies | None, place: int) -> None:
-        """Tell the engine what a client has sent. ``received``: None if the client has dropped out."""
+        """Reports a client's training result to the round engine.
+
+        Args:
+            received: The replies of the client's batch, or None if the client has dropped out.
+            place: The client's index in that batch.
+        """
         attempt = (task.round, task.attempt)
         if received is None:
             self._feed(ev.Left(silo, SESSION))

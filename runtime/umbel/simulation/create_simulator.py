@@ -108,7 +108,11 @@ def create_simulator(
 
 
 def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
-    """Raises ClientError if the client cannot train in this job. ``made``: its `initial` has made a model."""
+    """Raises ClientError if the client cannot train in this job.
+
+    Args:
+        made: Whether the client's ``initial`` has created a model.
+    """
     spec = plan.job.spec
     if plan.baseline:
         if made and spec.evaluation.initial and spec.rounds.total and isinstance(app, ScriptClient):

@@ -67,9 +67,12 @@ def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) ->
 def spreads(
     plan: SimulationPlan, released: Collection[str], clients: Sequence[Mapping[str, float]]
 ) -> dict[str, dict[str, float]]:
-    """How a metric varies over the clients. Only a simulation can tell, since a server releases no single silo's value.
+    """Returns how each released metric varies over the clients, if the plan asks for that.
 
-    Returns the spread of each released metric, if the plan wants it. ``clients``: the metrics of each.
+    Only a simulation can compute this, since a server releases no single silo's value.
+
+    Args:
+        clients: Each client's metrics.
     """
     wanted = plan.settings.metric_spread
     if not (plan.evaluators >= TEN if wanted is None else wanted):

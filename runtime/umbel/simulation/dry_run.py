@@ -28,9 +28,13 @@ ON_OBJECT = (
 
 
 def dry_run(clients: OneByOne, work: TaskBatch) -> list[str]:
-    """Returns the digests of the partitions that the client's code has made. ``work``: one client's first round.
+    """Tries one client, and returns the digests of the data partitions that its code has created.
 
-    Raises ClientError if the client keeps state that the simulation would lose, or is unsuitable for any data.
+    Args:
+        work: The client's first round.
+
+    Raises:
+        ClientError: The client keeps state that the simulation would lose, or is unsuitable for any data.
     """
     state = clients.plan.settings.client_state
     fault = ""

@@ -107,7 +107,11 @@ def finish(simulator: Simulator, complain: Callable[[str], None]) -> None:
 
 
 def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
-    """Raises ClientError for a simulation that a script cannot do. ``spread``: over workers, or a Dask cluster."""
+    """Raises ClientError if the simulation has settings that scripts do not support.
+
+    Args:
+        spread: Whether the simulation is distributed over workers or a Dask cluster.
+    """
     rounds = plan.job.spec.rounds
     refused = {
         "a population": not plan.silos,

@@ -56,7 +56,12 @@ def named(part: str, arrays: Mapping[str, Array]) -> dict[str, Array]:
 
 
 def write(folder: Path, snapshot: Snapshot) -> None:
-    """Raises OSError, or ValueError for an array of another type than numbers."""
+    """Writes the snapshot's files into an existing folder.
+
+    Raises:
+        OSError: A file cannot be written.
+        ValueError: An array is not numeric.
+    """
     (folder / VALUES).write_text(json.dumps(snapshot.values, default=lambda number: number.item()))
     tensors.write_model(folder / MODEL, snapshot.layout, snapshot.model)
     tensors.write_arrays(folder / ARRAYS, snapshot.arrays)

@@ -55,7 +55,11 @@ class Trace:
 
 
 def read(path: Path) -> Trace:
-    """Raises TraceError."""
+    """Parses and validates a CSV file of device measurements.
+
+    Raises:
+        TraceError: The file is unreadable or invalid.
+    """
     try:
         titles, rows = _table(_text(path))
     except OSError as error:

@@ -84,7 +84,11 @@ class VirtualNetwork:
         self._fetched += short * self.down + (len(new) - short) * whole
 
     def exactly(self, received: Bytes) -> Bytes:
-        """Returns the newest broadcast as it was before encoding. ``received``: what `broadcast` or this returned."""
+        """Returns the newest broadcast as it was before encoding.
+
+        Args:
+            received: The last result of ``broadcast`` or of this method.
+        """
         encoded = self._encoded
         self._encoded = False
         return self._model.broadcast.copy() if encoded else received

@@ -59,9 +59,13 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
 
 
 def check_server(job: FederatedJob, layout: Layout, space: float) -> str:
-    """Compares a new job's needs with this machine. Returns a warning if the job may not fit, or else "".
+    """Compares a new job's needs with this machine. Returns a warning if the job may not fit, otherwise "".
 
-    ``space``: the free bytes of its volume. Raises ServerTooSmall if it cannot fit.
+    Args:
+        space: The free bytes on the server's volume.
+
+    Raises:
+        ServerTooSmall: The job cannot fit.
     """
     if layout.nbytes < machine.SMALL_MODEL_BYTES and not job.spec.pool:
         return ""

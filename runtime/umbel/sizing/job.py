@@ -79,10 +79,13 @@ class JobNeeds:
 
 
 def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0) -> JobNeeds:
-    """Returns the needs of a resolved job whose shared model has this layout, under the manifest's memory limit.
+    """Estimates the resource needs of a resolved job, under the manifest's memory limit.
 
-    A strategy class of the user's is not imported, and counts as FedAvg. Its own state comes on top.
-    ``ranks``: those of each silo, if not the most that the manifest requests.
+    A custom strategy class is not imported, and counts as FedAvg. Its own state is not included.
+
+    Args:
+        layout: The shared model's layout.
+        ranks: The number of ranks per silo. Defaults to the most that the manifest requests.
     """
     sizes = _ArraySizes(job.over(), layout)
     silo = silo_needs(

@@ -64,7 +64,12 @@ class RoundTime(NamedTuple):
 
 
 def estimate_round_time(work: RoundWork, links: float, upload: float, *, has_numba: bool) -> RoundTime:
-    """``links``: the seconds of all transfers. ``upload``: those of one update, in which a silo writes its state."""
+    """Estimates a round's overhead in seconds, by component.
+
+    Args:
+        links: The seconds that all transfers take.
+        upload: The seconds that one update's upload takes. A silo writes its state during that time.
+    """
 
     def seconds(cost: Cost, fuses: bool) -> float:
         per_billion = cost.fused if has_numba and fuses and cost.fused is not None else cost.numpy

@@ -54,7 +54,12 @@ def silo_needs(
     ranks: int = 1,
     script: bool = False,
 ) -> SiloNeeds:
-    """``codec``: that of the updates. The further ranks of a client are those of `parallel`, which get no copies."""
+    """Estimates the memory and disk space that Umbel itself needs in a silo.
+
+    Args:
+        codec: The update codec.
+        ranks: The number of ranks. A client's additional ranks come from ``parallel``, and get no copies.
+    """
     model = query.down.nbytes
     sparse = codec == codecs.TOPK
     shared = query.broadcast.nbytes + model + (query.reply.nbytes if client_side_logic or sparse else 0)

@@ -60,11 +60,14 @@ class SpareMemory:
 
 
 def divide_spare_memory(demand: Demand, limit: float, *, is_own: bool) -> SpareMemory:
-    """``is_own``: the ``limit`` is set for the server alone. Otherwise it is a machine's memory, which others need too,
-    so that only Numba may have its small part.
+    """Allocates the server's spare memory to compiled kernels, upload buffers and flow-control windows.
 
     For example, eight silos with 100 MB need 0.8 GiB. With the margin, the finer sums and Numba, 1.3 GiB are reserved.
     Under a limit of 4 GiB, six more buffers take 0.6 GiB, and the windows grow from 4 to 16 MiB.
+
+    Args:
+        is_own: Whether ``limit`` applies to the server alone. Otherwise it is the memory of a shared machine, and only
+            Numba gets its small share.
     """
     has_room_for_numba = demand.required + kernels.MARGIN * kernels.SERVER_BYTES <= limit
     chosen = demand.kernels if has_room_for_numba else ()

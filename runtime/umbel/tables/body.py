@@ -31,9 +31,13 @@ Numbered = tuple[int, Sequence[Any]]  # a row with its number
 class Body:
     """The filter that separates a table's records from the other rows below its header.
 
-    It takes the rows of one pass in order. ``width`` is the number of cells in a row, and ``named`` is how many of them
-    the header covers. ``left`` is the table's `left_margin`. Blocks have the columns ``places``, of which the job
-    reads ``declared``. With the setting `allRecords`, no row is a footnote.
+    It takes the rows of one pass in order. With the setting ``allRecords``, no row is a footnote.
+
+    Args:
+        places: The index of each column that the blocks contain.
+        width: The number of cells in a row. The header may cover fewer.
+        left: The table's ``left_margin``.
+        declared: The indices of the columns that the job reads.
     """
 
     def __init__(

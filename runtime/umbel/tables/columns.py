@@ -46,7 +46,7 @@ class DeclaredColumn:
 
 
 def columns_of(declared: Mapping[str, Mapping[str, Any] | None]) -> dict[str, DeclaredColumn]:
-    """``declared``: spec.analysis.columns as plain JSON."""
+    """Parses spec.analysis.columns from plain JSON."""
     return {name: _column(name, fields or {}) for name, fields in declared.items()}
 
 

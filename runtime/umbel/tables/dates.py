@@ -44,7 +44,8 @@ def day_number(date: datetime.date) -> float:
 def early_date(serial: float, *, from_1904: bool, one_late: bool) -> datetime.date:
     """Returns the date of a spreadsheet's negative day number, for which the libraries give only a time of day.
 
-    ``one_late``: the file is from XlsxWriter or xlwt, which count these days from December 31, 1899.
+    Args:
+        one_late: Whether the file is from XlsxWriter or xlwt, which count these days from December 31, 1899.
     """
     start = datetime.date(1904, 1, 1) if from_1904 else DAY_ZERO + datetime.timedelta(one_late)
     return datetime.date.fromordinal(max(1, start.toordinal() + math.floor(serial)))

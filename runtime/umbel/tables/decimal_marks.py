@@ -32,7 +32,9 @@ TWO_CHOICES = re.compile(r"(1?\d),(?!\1$)1?\d")  # a list of two different codes
 class DecimalMarks:
     """The decimal marks of a file's columns.
 
-    ``whole`` returns a reader of all columns, declared or not. ``numeric`` has those that the job reads as numbers.
+    Args:
+        whole: Returns a reader for all columns, declared or not.
+        numeric: The columns that the job reads as numbers.
     """
 
     def __init__(

@@ -29,10 +29,14 @@ NO_RESULT = "=…"  # stands for a workbook's formula that was never calculated
 
 
 class TableError(Refusal):
-    """A fault in a silo's table.
+    """A problem with a silo's table.
 
-    ``text`` stays in the silo. ``detail`` goes to the hub with the reason, so it may hold only what the job itself
-    says, such as its names for the columns. ``further`` has the texts of other bad values in the same column.
+    Args:
+        text: The full message, which stays in the silo.
+        detail: Goes to the hub with the reason, so it may hold only what the job itself says, such as its column names.
+
+    Attributes:
+        further: The messages for other bad values in the same column.
     """
 
     failure = DATA

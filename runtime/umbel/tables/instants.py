@@ -30,10 +30,14 @@ TIME_WITH_ZONE = re.compile(
 
 
 class Clock:
-    """The clock by which one column's instants get their days. ``zone``: the site's `timeZone`, if it has set one.
+    """Converts one column's timestamps to calendar days.
 
-    ``has_used_utc`` tells afterwards whether an instant got its day in UTC only because no zone was set, and
-    ``has_used_zone`` whether one got it in ``zone``.
+    Args:
+        zone: The site's ``timeZone``, if set.
+
+    Attributes:
+        has_used_utc: Whether a timestamp was converted in UTC only because no zone was set.
+        has_used_zone: Whether a timestamp was converted in ``zone``.
     """
 
     def __init__(self, zone: str | None = None) -> None:
@@ -42,7 +46,11 @@ class Clock:
         self.has_used_zone = False
 
     def days_of(self, timestamps: pa.Array, codes: Collection[datetime.date]) -> pa.Array:
-        """Returns the dates of Arrow's timestamps. ``codes``: the dates that stand for a missing value."""
+        """Converts Arrow timestamps to dates.
+
+        Args:
+            codes: The dates that stand for a missing value.
+        """
         ticks = timestamps.cast(pa.int64()).fill_null(0).to_numpy()
         seconds = ticks // TICKS_PER_SECOND[timestamps.type.unit]
         days = seconds // DAY_SECONDS
@@ -87,8 +95,11 @@ def describe_utc_days(columns: Collection[str]) -> dict[str, str]:
 
 
 def describe_zone(zone: str | None, columns: Collection[str] | None = None) -> dict[str, str]:
-    """Returns the fact of where the site's zone applies. ``columns``: those that got their days in it, if a job's have
-    been read."""
+    """Describes where the site's time zone applies, for the facts about how a table is read.
+
+    Args:
+        columns: The columns that were converted in this zone, or None if no job's columns have been read.
+    """
     if not zone:
         return {}
     if columns is None:

@@ -22,7 +22,11 @@ DIGITS = 14  # of a converted value: 1.15 m are 115 cm, and not 114.999999999999
 def converter_of(
     column: DeclaredColumn, settings: TableSettings, notation_of: Callable[[Cells], Notation], totals: TotalsRowCheck
 ) -> Converter:
-    """Raises TableError."""
+    """Returns a converter for the column that applies the site's local codes, units and missing values.
+
+    Raises:
+        TableError: The site's ``localValues`` do not fit the column.
+    """
     local = settings.values_of(column) or LocalValues.model_validate({})
     if not (local.codes or local.converts_unit):
         return Converter(replace(column, missing=(*column.missing, *(local.missing or ()))), notation_of, totals)

@@ -40,11 +40,13 @@ def readings(text: str) -> dict[str, float]:
 
 @dataclass(frozen=True)
 class Notation:
-    """The way in which a column writes its numbers.
+    """A column's number format.
 
-    ``mark`` is the decimal mark, or None if nothing proves one, and ``proof`` says how it is known. With ``points``, a
-    point is the decimal mark even without proof, as in a comma-separated file. ``unconfirmed`` is a mark with which a
-    job that declares other columns may read this one.
+    Attributes:
+        mark: The decimal mark, or None if nothing proves one.
+        proof: How the mark is known.
+        points: Whether a point is the decimal mark even without proof, as in a comma-separated file.
+        unconfirmed: A mark with which a job that declares other columns may read this column.
     """
 
     mark: str | None

@@ -30,10 +30,12 @@ MOST_TEXTS = 8  # distinct ones that are shown of a column
 
 @dataclass
 class ColumnOverview:
-    """What `umbel table` shows of one column.
+    """What ``umbel table`` shows of one column.
 
-    ``first`` has the first cells as they are read. ``fault`` says why a column that starts with numbers cannot be read
-    as numbers. ``has_only_dates``: the file stores all ``texts`` as dates or timestamps.
+    Attributes:
+        has_only_dates: Whether the file stores all ``texts`` as dates or timestamps.
+        fault: Why a column that starts with numbers cannot be read as numbers.
+        first: The first cells, as they are read.
     """
 
     name: str

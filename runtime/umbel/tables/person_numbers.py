@@ -16,7 +16,11 @@ PERSON = ""  # the key of the persons' numbers in a batch; no declared column ca
 
 
 class PersonNumbers:
-    """Gives each identifier the next number from 0, when it first occurs. ``column``: its name in the file."""
+    """Numbers person identifiers from 0, in order of first occurrence.
+
+    Args:
+        column: The identifier column's name in the file.
+    """
 
     def __init__(self, column: str) -> None:
         self._column = column
@@ -26,7 +30,11 @@ class PersonNumbers:
         return len(self._numbers)
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
-        """Raises TableError if a row has no identifier."""
+        """Returns each row's person number.
+
+        Raises:
+            TableError: A row has no identifier.
+        """
         distinct, indices = distinct_cells(cells)
         found = np.empty(len(distinct))
         for index, cell in enumerate(distinct):

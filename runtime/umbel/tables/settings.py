@@ -261,7 +261,11 @@ class TableSettings(BaseModel):
             raise TableError("RulesNotAllowed", fault, fault)
 
     def refusal(self, analysis: Mapping[str, Any]) -> str | None:
-        """Returns why the site does not allow an analysis, or None. ``analysis``: spec.analysis as plain JSON."""
+        """Returns why the site does not allow an analysis, or None if it does.
+
+        Args:
+            analysis: spec.analysis as plain JSON.
+        """
         try:
             self.check_offered(columns_of(analysis.get("columns") or {}).values())
             self.check_rules(analysis)

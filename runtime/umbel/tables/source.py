@@ -23,8 +23,9 @@ Cells: TypeAlias = pa.Array | list[Any]  # a list holds a workbook's cells, whos
 class Block:
     """Consecutive rows of a table.
 
-    ``rows`` has the number of each row, as a spreadsheet shows it. ``cells`` has the cells of each column, under the
-    name that was asked for.
+    Attributes:
+        rows: Each row's number, as a spreadsheet shows it.
+        cells: Each column's cells, under the requested name.
     """
 
     rows: Sequence[int]
@@ -32,10 +33,12 @@ class Block:
 
 
 class TableFile(Protocol):
-    """The reader of one file format.
+    """The reader for one file format.
 
-    ``header`` has the names of all columns. ``facts`` tells the silo's administrator how the file is read.
-    ``delimiter`` is None unless it is a text file.
+    Attributes:
+        header: The names of all columns.
+        facts: How the file is read, for the silo's administrator.
+        delimiter: None unless the file is a text file.
     """
 
     header: list[str]

@@ -54,10 +54,13 @@ log = logging.getLogger("umbel.client")
 
 
 class Table:
-    """A silo's table, checked and converted to the declared columns.
+    """A silo's table, checked and converted to the declared columns. Every method can raise ``TableError``.
 
-    ``digest`` is a hash of the file's bytes, and ``facts`` says how the file was read. Every method can raise
-    `TableError`. ``columns`` lacks those that use a step's result, which are in ``later``.
+    Attributes:
+        columns: The declared columns, except those in ``later``.
+        later: The columns that use a step's result.
+        digest: A hash of the file's bytes.
+        facts: How the file was read.
     """
 
     def __init__(
@@ -95,8 +98,13 @@ class Table:
         *,
         digest: str | None = None,
     ) -> Table:
-        """Reads and checks the whole table. ``path``: a file, or a folder with one table. ``columns``:
-        spec.analysis.columns as plain JSON. ``digest``: the one that the table had earlier in this job."""
+        """Reads and checks the whole table.
+
+        Args:
+            path: A file, or a folder with one table.
+            columns: spec.analysis.columns as plain JSON.
+            digest: The table's digest from earlier in this job.
+        """
         return cls(Path(path), columns_of(columns), TableSettings.model_validate(settings or {}), digest)
 
     def batches(self, names: Iterable[str] | None = None) -> Iterator[Batch]:

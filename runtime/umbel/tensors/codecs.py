@@ -83,7 +83,11 @@ def accepted(codec: str) -> tuple[str, ...]:
 
 
 def encoded_length(codec: str, layout: Layout) -> int:
-    """Returns the length of an encoded update in bytes. ``codec``: one of `CODECS`, or empty for none."""
+    """Returns the length of an encoded update in bytes.
+
+    Args:
+        codec: One of ``CODECS``, or "" for no encoding.
+    """
     return sum(
         _encoded_bytes(codec, region) if _is_encoded(codec, region) else _raw_bytes(region)
         for region in _list_regions(codec, layout)
@@ -91,9 +95,9 @@ def encoded_length(codec: str, layout: Layout) -> int:
 
 
 def encode(codec: str, layout: Layout, frames: Iterator[memoryview]) -> Iterator[memoryview]:
-    """Yields an update in encoded form. ``frames``: consecutive pieces of it.
+    """Encodes an update from its consecutive frames, and yields the encoded bytes.
 
-    The same update always gives the same bytes, because its first piece is the seed of the random numbers.
+    The same update always gives the same bytes, because its first frame seeds the random numbers.
     """
     encoder: _StreamEncoder | None = None
     for frame in frames:
@@ -136,9 +140,11 @@ def decode(codec: str, layout: Layout, buffer: Flat) -> float:
 def decode_stream(
     codec: str, layout: Layout, read_into: Callable[[Flat], None], write: Callable[[memoryview], None]
 ) -> float:
-    """Decodes an update like `decode`, with about a million values in memory at a time.
+    """Decodes an update like ``decode``, with about a million values in memory at a time.
 
-    ``read_into``: fills its argument with the next encoded bytes. ``write``: takes the next decoded bytes.
+    Args:
+        read_into: Fills its argument with the next encoded bytes.
+        write: Receives the next decoded bytes.
     """
     # `pieces` has already chosen the tensors to encode, and the last piece of a large one may look like a small one.
     piece_codec = INT8 if codec == INT8_TENSORS else codec
@@ -190,7 +196,11 @@ def decode_values(codec: str, data: Flat, count: int) -> Floats:
 
 
 def encoded(codec: str, layout: Layout, buffer: Flat, allocate: Allocate | None = None) -> Flat:
-    """Returns a whole update or model in encoded form. ``allocate``: provides the result's memory."""
+    """Returns a whole update or model in encoded form.
+
+    Args:
+        allocate: Provides the result's memory.
+    """
     frames = (buffer.data[start : start + FRAME_BYTES] for start in range(0, len(buffer), FRAME_BYTES))
     if allocate is None:
         return np.frombuffer(b"".join(encode(codec, layout, frames)), np.uint8)
@@ -293,7 +303,10 @@ def _encode_topk(blocks: Floats) -> bytes:
 
 
 def _move_forward(data: Flat, into: Flat) -> None:
-    """``into`` begins before ``data`` and may overlap it. NumPy would make a copy of its own, which nobody erases."""
+    """Copies ``data`` to a destination that begins before it and may overlap it.
+
+    A plain assignment would make NumPy create a temporary copy, which is never erased.
+    """
     for start in range(0, len(data), FRAME_BYTES):
         piece = data[start : start + FRAME_BYTES].copy()
         into[start : start + FRAME_BYTES] = piece
@@ -331,8 +344,10 @@ def _decode_blocks(codec: str, data: Flat, into: NDArray[Any]) -> float:
 
 
 def _decode_topk(data: Flat, into: NDArray[Any], size: int) -> float:
-    """``data``: whole blocks with ``size`` values each. It is overwritten. An index outside its block makes the block's
-    first value NaN, which the server refuses."""
+    """Decodes whole TopK blocks of ``size`` values each, and erases ``data``.
+
+    An index outside its block makes the block's first value NaN, which the server rejects.
+    """
     rows = data.reshape(-1, _block_bytes(TOPK, size))
     half = rows.shape[1] // 2
     indices = np.ascontiguousarray(rows[:, :half]).view(np.uint16).astype(np.int64)
@@ -349,7 +364,7 @@ def _decode_topk(data: Flat, into: NDArray[Any], size: int) -> float:
 
 
 def _decode_int8(data: Flat, into: NDArray[Any], size: int) -> float:
-    """``data``: whole blocks with ``size`` values each. It is overwritten."""
+    """Decodes whole Int8 blocks of ``size`` values each, erases ``data``, and returns the estimated squared error."""
     rows = data.reshape(-1, SCALE_BYTES + size)
     scales = np.ascontiguousarray(rows[:, :SCALE_BYTES]).view(np.float32)
     with np.errstate(all="ignore"):

@@ -77,9 +77,9 @@ def _make_segment(in_model: Tensor, in_update: Tensor) -> Segment:
 
 
 class Difference:
-    """The difference between a trained model and the received one, computed frame by frame. All frames use the same
-    memory. ``buffer_values``: floating-point buffers are sent as they are, since a difference would round a small value
-    away.
+    """The difference between a trained model and the received model, computed frame by frame.
+
+    All frames use the same memory.
     """
 
     def __init__(self, down: Layout, up: Layout) -> None:
@@ -88,9 +88,11 @@ class Difference:
         self._frame = np.zeros(FRAME_BYTES // 8, dtype=np.uint64).view(np.uint8)
 
     def frames(self, local: Flat, model: Flat, *, gradients: bool, buffer_values: bool = False) -> Iterator[memoryview]:
-        """Yields consecutive pieces of the update. Each is valid until the next one is requested.
+        """Yields consecutive frames of the update. Each is valid until the next one is requested.
 
-        ``gradients``: the trained part of ``local`` is a gradient g, and −g is sent.
+        Args:
+            gradients: Whether the trained part of ``local`` is a gradient g, in which case −g is sent.
+            buffer_values: Sends floating-point buffers as they are, since a difference would round a small value away.
         """
         for start in range(0, self._length, FRAME_BYTES):
             stop = min(start + FRAME_BYTES, self._length)
@@ -109,7 +111,12 @@ class Difference:
             yield self._frame[: stop - start].data
 
     def rows(self, local: Flat, model: Flat, gradients: Sequence[bool], out: Flat, *, buffer_values: bool) -> None:
-        """Writes one whole update into each row of ``out``. ``model``: one for all, or a row for each."""
+        """Writes one whole update into each row of ``out``.
+
+        Args:
+            model: One received model for all updates, or one row per update.
+            buffer_values: See ``frames``.
+        """
         for segment in self._segments:
             results = segment.of_model(local)
             updates = segment.of_update(out)

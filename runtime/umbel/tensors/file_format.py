@@ -47,9 +47,13 @@ def mapped_bytes(path: Path, mode: Literal["r", "c"]) -> NDArray[np.uint8]:
 
 
 def arrays_in(path: Path, mode: Literal["r", "c"] | None) -> dict[str, Array]:
-    """Reads a valid file whose types are in `CODES`. The tensors keep the order of their data. Raises OSError.
+    """Reads the tensors of a valid file whose dtypes are in ``CODES``, in the order of their data.
 
-    ``mode``: as for `mapped_bytes`, or None for arrays in memory.
+    Args:
+        mode: The memory-mapping mode (see ``mapped_bytes``), or None to load the arrays into memory.
+
+    Raises:
+        OSError: The file cannot be read.
     """
     header, start = read_header(path)
     header.pop("__metadata__", None)

@@ -45,8 +45,12 @@ class LayoutError(UmbelError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Tensor:
-    """One named array. ``offset`` is in bytes. ``buffer`` marks a tensor that is not trained (BatchNorm statistics,
-    counters)."""
+    """One named array in a layout.
+
+    Attributes:
+        offset: The start of the array, in bytes.
+        buffer: Whether the tensor is untrained state, such as BatchNorm statistics or a counter.
+    """
 
     name: str
     dtype: str
@@ -94,8 +98,9 @@ class Region:
 class Layout:
     """The names, dtypes, shapes and offsets of a model's tensors in one flat buffer.
 
-    ``frozen`` has (name, digest) of the weights that are not trained. They do not travel: each silo makes them itself.
-    ``settings`` has those with which the model was built, as JSON. They only go into the model's files.
+    Attributes:
+        frozen: The (name, digest) of each untrained weight. These weights are not sent: each silo creates them itself.
+        settings: The settings with which the model was built, as JSON. They only go into the model's files.
     """
 
     tensors: tuple[Tensor, ...]

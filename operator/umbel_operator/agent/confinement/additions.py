@@ -31,9 +31,12 @@ FIRST_NAMESPACES = ("pid:[4026531836]", "ipc:[4026531839]", "uts:[4026531838]")
 
 
 class Outside(NamedTuple):
-    """What is known from outside the container. Of a Slurm job's node, nothing is.
+    """What is known from outside the container. For a Slurm job's node, nothing is known.
 
-    ``mounts``, ``namespaces``: of the machine. ``image_variables``: None if the engine does not list them.
+    Attributes:
+        mounts: The host's mounts.
+        namespaces: The host's namespaces.
+        image_variables: The image's environment variables, or None if the engine does not list them.
     """
 
     mounts: Sequence[MountEntry] = ()

@@ -27,9 +27,16 @@ LIMIT_REMEDY = "without root, that needs cgroups v2, and a service of systemd th
 
 
 class Promises(BaseModel, frozen=True):
-    """What Umbel has asked of the ``engine`` for one container. ``cpus``, ``memory``: 0 means no limit. ``gpus``: None
-    if the site chooses them. ``site_command``: the site file's program and options. ``site_files``: the paths of the
-    machine that it mounts. ``targets``: the paths in the container at which Umbel mounts something."""
+    """The confinement that Umbel has requested from the engine for one container.
+
+    Attributes:
+        cpus: The CPU limit, or 0 for none.
+        memory: The memory limit in bytes, or 0 for none.
+        gpus: The number of GPUs, or None if the site chooses them.
+        site_command: The program and options from the site file.
+        site_files: The host paths that the site file mounts.
+        targets: The container paths at which Umbel mounts something.
+    """
 
     engine: str
     image: str
@@ -76,7 +83,11 @@ def judge(
     leaked_variables: Sequence[str] | None = None,
     outside: Outside | None = None,
 ) -> list[Finding]:
-    """``leaked_variables``: None if their values were not compared with the agent's."""
+    """Compares the probe's report with the requested confinement, and returns all findings.
+
+    Args:
+        leaked_variables: None if the container's variables were not compared with the agent's values.
+    """
     outside = outside or Outside()
     added_variables = additions.find_added_variables(report, outside)
     return [

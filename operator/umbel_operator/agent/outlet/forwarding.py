@@ -34,10 +34,14 @@ Look = Callable[[], Awaitable[Routes]]
 
 
 class OutletServer:
-    """A TCP server that forwards the TLS connections of clients to the servers of their jobs.
+    """A TCP server that forwards clients' TLS connections to their jobs' servers.
 
-    ``look``: returns the permitted routes, and raises OSError. ``limit``: the number of connections at a time.
-    ``entrance``: returns the hub's entrance; None while the silo uses none.
+    Args:
+        look: Returns the permitted routes. It may raise OSError.
+        limit: The maximum number of concurrent connections.
+
+    Attributes:
+        entrance: Returns the hub's entrance. None while the silo does not use one.
     """
 
     def __init__(self, look: Look, limit: int) -> None:
@@ -130,7 +134,16 @@ class OutletServer:
 
 
 async def _forward_through_entrance(entrance: dial.Entrance, name: str, near: Streams, hello: bytes) -> None:
-    """Raises TunnelError or OSError. The hub chose ``name``, so it might lead a client to the hub's own services."""
+    """Forwards a client's connection through a tunnel to the hub's entrance.
+
+    Args:
+        name: The server's name. The hub chose it, so it might lead a client to the hub's own services.
+
+    Raises:
+        ValueError: The name belongs to such a service.
+        TunnelError: The tunnel fails.
+        OSError: A connection fails.
+    """
     if name in (protocol.JOIN, protocol.API):
         raise ValueError(f"{name} is not the name of a server")
     _set_options(near[1].get_extra_info("socket"))

@@ -31,8 +31,13 @@ LOOK_SECONDS = 2.0
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class OutletStart:
-    """What the agent tells its outlet. ``agent``: its process id. ``sockets``: file descriptors that listen.
-    ``entrance``: whether the silo has joined through one."""
+    """The startup settings that the agent passes to its outlet.
+
+    Attributes:
+        agent: The agent's process ID.
+        sockets: The file descriptors of the listening sockets.
+        entrance: Whether the silo has joined through an entrance.
+    """
 
     directory: str
     token: str

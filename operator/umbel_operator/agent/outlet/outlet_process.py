@@ -42,10 +42,14 @@ HANDOVER_SECONDS = 30  # for an earlier outlet to end
 async def open_outlet(
     settings: OutletSettings, directory: StateDirectory, on_address: Callable[[str], object], *, entrance: bool = False
 ) -> AsyncIterator[None]:
-    """Starts the outlet, and restarts it whenever it has ended. Raises OSError.
+    """Starts the outlet, and restarts it whenever it exits.
 
-    ``on_address`` is called with the HOST:PORT at which clients reach it, which a restart may change. ``entrance``:
-    whether the silo has joined through one.
+    Args:
+        on_address: Called with the HOST:PORT at which clients reach the outlet, which a restart may change.
+        entrance: Whether the silo has joined through an entrance.
+
+    Raises:
+        OSError: The first start fails.
     """
     outlet = OutletProcess(settings, directory, entrance)
 

@@ -35,7 +35,11 @@ END_SECONDS = 10.0  # how long a removal waits for the process
 
 
 def start_snapshot(parent: Path, dataset: str, request: SnapshotRequest, earlier: SnapshotFault | None = None) -> None:
-    """``earlier``: the fault of the last attempt, which stays the outcome while this one runs."""
+    """Removes the previous snapshot, and starts a detached process that takes a new one.
+
+    Args:
+        earlier: The last attempt's error, which remains the reported outcome while this attempt runs.
+    """
     remove_snapshot(parent)
     folder = parent / FOLDER
     folder.mkdir(mode=0o700)

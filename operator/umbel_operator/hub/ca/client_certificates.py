@@ -13,7 +13,8 @@ from umbel_operator.hub.observed import Object
 class ClientCertificates:
     """The certificates that the hub signs for the silos of one job.
 
-    ``expiries``: when the certificates of the last `update` expire, in Unix time.
+    Attributes:
+        expiries: When the certificates of the last ``update`` expire, in Unix time.
     """
 
     def __init__(self) -> None:

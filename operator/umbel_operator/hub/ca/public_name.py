@@ -7,8 +7,14 @@ from typing import Any
 
 
 def public_names(job: Mapping[str, Any]) -> list[str]:
-    """``job``: as the API server has it. Its author chooses the host, so an internal name is left out: with it, the
-    server could pose as that of another job, or as the join service."""
+    """Returns the public host name for the server's certificate, if the job exposes the HTTP transport.
+
+    The job's author chooses the host, so an internal name is left out. With such a name, the server could impersonate
+    another job's server or the join service.
+
+    Args:
+        job: The FederatedJob, as the API server returns it.
+    """
     server = job["spec"].get("server") or {}
     host = str((server.get("expose") or {}).get("host") or "").lower().rstrip(".")
     is_address = host.rpartition(".")[2].isdecimal()

@@ -34,8 +34,11 @@ Phase = Literal["Settled", "Trusting", "Signing"]
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The keys and certificates in the CA's Secret. ``next_key``: the key of the new CA, which is trusted and does not
-    sign yet."""
+    """The keys and certificates in the CA's Secret.
+
+    Attributes:
+        next_key: The key of the new CA, which is already trusted but does not sign yet.
+    """
 
     bundle: bytes
     key: bytes
@@ -45,7 +48,11 @@ class Keys:
     overlap: float = OVERLAP_SECONDS
 
     def ca(self) -> pki.Authority:
-        """Raises ValueError if key and bundle do not belong together."""
+        """Returns the CA that currently signs certificates.
+
+        Raises:
+            ValueError: The key does not match the bundle.
+        """
         return pki.Authority.from_pem(self.bundle, self.key)
 
 
@@ -55,7 +62,11 @@ def new_keys() -> Keys:
 
 
 def keys_of(secret: Object) -> Keys:
-    """Raises ValueError that says what is wrong with the Secret and what would be right."""
+    """Parses and validates the CA's Secret.
+
+    Raises:
+        ValueError: The Secret is invalid. The message says what is wrong and how to fix it.
+    """
     data = secret.get("data") or {}
     said = (secret.get("metadata") or {}).get("annotations") or {}
     try:

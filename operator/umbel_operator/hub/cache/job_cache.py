@@ -25,8 +25,9 @@ from umbel_operator.hub.planning.server_pod import ConfigFailures, count_config_
 class JobCache:
     """The operator's cached view of one job and its objects.
 
-    ``idle_until``: Unix time until which a reconcile of the cached state would change nothing; None if a reconcile may
-    change something.
+    Attributes:
+        idle_until: The Unix time until which reconciling the cached state would change nothing, or None if it may
+            change something now.
     """
 
     def __init__(self) -> None:
@@ -68,7 +69,11 @@ class JobCache:
             self.idle_until = None
 
     def store_read(self, observed: Observed, stale: Stale, known: Iterable[ClientName], now: float) -> None:
-        """Stores the state after its stale parts were read. ``known``: all FederatedClients of the job."""
+        """Stores the state after its stale parts were read again.
+
+        Args:
+            known: All of the job's FederatedClients.
+        """
         self.store(observed)
         if stale.pod:
             self.config_failures = count_config_failures(self.config_failures, observed.pod)

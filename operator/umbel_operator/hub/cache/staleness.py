@@ -18,8 +18,9 @@ ClientName = tuple[str, str]  # namespace and name of a FederatedClient
 class Stale:
     """The parts of a job's cache that have to be read again.
 
-    ``objects``: those in the job's namespace, and what the server's address depends on. ``clients``: the
-    FederatedClients, None for all that the job has.
+    Attributes:
+        objects: The objects in the job's namespace, and whatever the server's address depends on.
+        clients: The stale FederatedClients, or None for all of them.
     """
 
     objects: bool

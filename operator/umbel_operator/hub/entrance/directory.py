@@ -38,7 +38,11 @@ class Directory:
         return self._keys.get(silo) if silo in self._silos else None
 
     def find(self, target: str, silo: str) -> Address | None:
-        """Returns None if the caller may not reach the target. ``silo``: "" if the caller has proved nothing."""
+        """Returns the target's address, or None if the caller may not reach it.
+
+        Args:
+            silo: The authenticated silo, or "" for an unauthenticated caller.
+        """
         if target == protocol.JOIN:
             return self._join
         if not silo:

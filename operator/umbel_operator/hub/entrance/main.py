@@ -32,8 +32,12 @@ STOP_SECONDS = 10.0
 class EntranceSettings:
     """The options of ``umbel hub entrance``.
 
-    ``listen``: for silos. ``http``: for probes and metrics. ``join``: the operator's address for the entrance.
-    ``tls``: a folder with tls.crt and tls.key; None if an ingress ends the outer TLS. ``proxies``: see the service.
+    Attributes:
+        listen: The address to which silos connect.
+        http: The address for probes and metrics.
+        join: The address at which the operator's join service accepts the entrance.
+        tls: A folder with tls.crt and tls.key, or None if an ingress terminates the outer TLS.
+        proxies: See ``EntranceService``.
     """
 
     listen: Address

@@ -41,9 +41,14 @@ OUTCOMES = (
 
 @dataclass(frozen=True, slots=True)
 class EntranceLimits:
-    """The limits of one replica. A stranger is a caller that has not proved to be a silo, and is known by its address.
-    Strangers have limits of their own, so they cannot use up those of silos. A silo's limits hold once for its agent
-    and once for its clients. ``handshakes``: the callers that have not answered the challenge yet."""
+    """The connection and rate limits of one replica.
+
+    A stranger is an unauthenticated caller, identified by its address. Strangers have separate limits, so they cannot
+    exhaust the silos' limits. A silo's limits apply once to its agent and once to its clients.
+
+    Attributes:
+        handshakes: The maximum number of callers that have not answered the challenge yet.
+    """
 
     handshakes: int = 1024
     silo_connections: int = 128
@@ -71,7 +76,11 @@ class Slots:
 
     @contextlib.contextmanager
     def take(self, caller: str) -> Iterator[None]:
-        """Raises TunnelRefused."""
+        """Holds one connection slot for the caller while the context is open.
+
+        Raises:
+            TunnelRefused: The caller's limit or the total limit is reached.
+        """
         if not self._free or self._taken[caller] >= self._each:
             raise TunnelRefused(protocol.THROTTLED, "the entrance has too many open connections; try again later")
         self._free -= 1
@@ -95,7 +104,12 @@ class Handshakes:
 
     @contextlib.asynccontextmanager
     async def wait(self, address: str) -> AsyncIterator[None]:
-        """Raises TimeoutError after REQUEST_SECONDS, or TunnelRefused if a newer one has taken the place."""
+        """Holds a handshake slot. If none is free, evicts the oldest handshake of the busiest address.
+
+        Raises:
+            TimeoutError: The handshake takes longer than REQUEST_SECONDS.
+            TunnelRefused: A newer handshake has evicted this one.
+        """
         if not self._free:
             crowded = max(self._waiting, key=lambda each: len(self._waiting[each]))
             oldest = self._waiting[crowded][0]
@@ -126,7 +140,13 @@ class Handshakes:
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """Why a tunnel may be open. ``silo``, ``key``: "" and None for a stranger. ``caller``: whose limits it uses."""
+    """The authorization for one tunnel.
+
+    Attributes:
+        caller: The name whose limits the tunnel counts against.
+        silo: The authenticated silo, or "" for a stranger.
+        key: The silo's key, or None for a stranger.
+    """
 
     caller: str
     silo: str
@@ -142,7 +162,11 @@ def _is_own_fault(record: logging.LogRecord) -> bool:
 
 
 class EntranceService:
-    """Serves the WebSockets. ``proxies``: how many proxies of the hub, such as its ingress, add to X-Forwarded-For."""
+    """Serves the tunnels' WebSockets.
+
+    Args:
+        proxies: How many of the hub's proxies, such as its ingress, append to X-Forwarded-For.
+    """
 
     def __init__(
         self, directory: Directory, registry: CollectorRegistry, proxies: int = 0, limits: EntranceLimits | None = None
@@ -229,7 +253,12 @@ class EntranceService:
         return caller_address(told[:64] or http.remote or "")  # Azure adds the port, which differs each time
 
     async def _admit(self, socket: web.WebSocketResponse, origin: str) -> Permit:
-        """Raises TunnelRefused or OSError. A stranger does not learn which silos or jobs exist."""
+        """Challenges the caller, and authorizes its request. A stranger does not learn which silos or jobs exist.
+
+        Raises:
+            TunnelRefused: The request is malformed, throttled or not authorized.
+            OSError: The connection fails.
+        """
         challenge = Challenge(nonce=secrets.token_hex(32), time=time.time())
         await socket.send_str(challenge.model_dump_json())
         try:
@@ -252,7 +281,12 @@ class EntranceService:
         raise TunnelRefused(protocol.NOT_JOINED, words)
 
     async def _serve(self, socket: web.WebSocketResponse, permit: Permit) -> None:
-        """Raises TunnelRefused or OSError."""
+        """Runs a tunnel until it ends or is cancelled. A tunnel to the join service lasts at most JOIN_SECONDS.
+
+        Raises:
+            TunnelRefused: The tunnel cannot be opened.
+            OSError: The connection fails.
+        """
         task = asyncio.create_task(self._connect(socket, permit))
         tunnels = self._open.setdefault(permit.silo, {})
         tunnels[task] = permit

@@ -23,9 +23,11 @@ REUSED = "TokenReused"
 
 
 class JoinApi:
-    """The calls that the join service makes to the hub's API server.
+    """The calls that the join service makes to the hub's API server. Every method can raise ApiError.
 
-    ``api_url``, ``api_authorities``: as in `JoinSettings`. Every method raises ApiError.
+    Args:
+        api_url: See ``JoinSettings``.
+        api_authorities: See ``JoinSettings``.
     """
 
     def __init__(self, kube: Kube, api_url: str, api_authorities: str | None = None) -> None:
@@ -50,7 +52,12 @@ class JoinApi:
             return answer
 
     async def renew(self, silo: str, key: str, certificate: bytes, namespace: str) -> JoinGranted | JoinRefused:
-        """``certificate``: the caller's, as DER. ``namespace``: the operator's."""
+        """Reads the Silo and its invitation, and decides whether the caller may renew its access.
+
+        Args:
+            certificate: The caller's certificate, as DER.
+            namespace: The operator's namespace.
+        """
         found = await self._kube.get(SILO, silo)
         if found is None:
             ca = await self._kube.get(SECRET, CA_SECRET, namespace)
@@ -87,8 +94,11 @@ class JoinApi:
         return written is not None
 
     async def _write_condition(self, silo: str, condition: Condition, *, fresh: bool = False) -> None:
-        """Adds a condition to the Silo's status, beside those of others. ``fresh``: a new invitation was used, so
-        warnings about the one before are withdrawn."""
+        """Adds a condition to the Silo's status, and preserves the conditions of other writers.
+
+        Args:
+            fresh: Whether a new invitation was used, which withdraws warnings about the previous invitation.
+        """
         found = await self._kube.get(SILO, silo)
         if found is None:
             return

@@ -33,7 +33,8 @@ KEY = "registered.pem"
 class JoinInvitation:
     """A silo's invitation, as the hub has stored it.
 
-    ``key``: PEM of the registered public key; empty until an agent has used the token.
+    Attributes:
+        key: The registered public key as PEM. Empty until an agent has used the token.
     """
 
     token_hash: str
@@ -46,8 +47,11 @@ class JoinInvitation:
 
 @dataclass(frozen=True, slots=True)
 class JoinGranted:
-    """The decision that the agent with this key may join. ``register``: the key has to be stored, unless another one
-    was stored meanwhile."""
+    """The decision that the agent with this key may join.
+
+    Attributes:
+        register: Whether the key has to be stored, unless another key was stored in the meantime.
+    """
 
     key: str
     register: bool
@@ -97,8 +101,14 @@ def requested_key(request: str, trust_domain: str, silo: str) -> str | JoinRefus
 
 
 def join(invited: JoinInvitation | None, token: str, key: str, now: float) -> JoinGranted | JoinRefused:
-    """``key``: the request's public key. A caller without the token learns nothing about the silo. An agent that did
-    not receive its answer may call again with its token and its registered key."""
+    """Decides whether an agent may join with this invitation token.
+
+    A caller without the token learns nothing about the silo. An agent that did not receive its answer may retry with
+    its token and its registered key.
+
+    Args:
+        key: The request's public key.
+    """
     # The token is hashed in any case, so that nothing in it is treated differently for a silo that exists.
     token_hash = joining.hashed(token).encode()
     if invited is None or not hmac.compare_digest(invited.token_hash.encode(), token_hash):
@@ -112,9 +122,13 @@ def join(invited: JoinInvitation | None, token: str, key: str, now: float) -> Jo
 
 
 def renew(silo: Object | None, invited: JoinInvitation | None, key: str) -> JoinGranted | JoinRefused:
-    """``silo``: None only if the API server has said that it does not exist. ``invited``: None if the silo's Secret
-    is lost or damaged. ``key``: the key of the certificate that the caller has proved to own; the certificate may have
-    expired."""
+    """Decides whether an agent that has joined may renew its access.
+
+    Args:
+        silo: The Silo object. None only if the API server has confirmed that it does not exist.
+        invited: None if the silo's Secret is lost or corrupt.
+        key: The key of the certificate that the caller has proved to own. The certificate may have expired.
+    """
     if silo is None or "deletionTimestamp" in silo["metadata"]:
         return JoinRefused(410, joining.REMOVED, f"the silo was removed from the hub; to take part again, {AGAIN}")
     if invited is None:  # not a removal: after that answer an agent removes its clients and its key

@@ -55,8 +55,13 @@ class JoinService:
             self._asked.labels(outcome)
 
     async def run(self, listening: socket.socket, *, for_entrance: bool = False) -> None:
-        """Runs until it is cancelled. Renews the server's certificate in time, and when the CA changes, while
-        the socket goes on listening. ``for_entrance``: only the entrance connects to this socket."""
+        """Serves requests until cancelled.
+
+        The server's certificate is renewed before it expires and when the CA changes, while the socket keeps listening.
+
+        Args:
+            for_entrance: Whether only the entrance connects to this socket.
+        """
         app = web.Application(client_max_size=BODY_BYTES, middlewares=[_one_request] if for_entrance else [])
         app[THROUGH_ENTRANCE] = for_entrance
         app.add_routes([web.post(joining.JOIN_PATH, self._join), web.post(joining.RENEW_PATH, self._renew)])
@@ -129,7 +134,12 @@ class JoinService:
     async def _respond(
         self, who: str | None, outcome: str, answer: Callable[[], Awaitable[web.Response | JoinRefused]]
     ) -> web.Response:
-        """``who``: the caller whose requests are counted; None if the entrance has counted it."""
+        """Applies the rate limit, calls the handler, and turns a refusal into an HTTP response.
+
+        Args:
+            who: The caller to rate-limit, or None if the entrance has already done so.
+            outcome: The metric label for a successful request.
+        """
         if who is not None and not self._limits.admit(who, time.monotonic()):
             said: web.Response | JoinRefused = JoinRefused(429, joining.THROTTLED, "too many requests; wait a minute")
         else:

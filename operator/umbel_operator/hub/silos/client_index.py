@@ -21,7 +21,12 @@ class ClientChanged(Protocol):
     """A function that is told about each change of a job's FederatedClients."""
 
     def __call__(self, uid: str, name: ClientName, version: int | None) -> None:
-        """Reports a client of the job ``uid``. ``version``: None if it was deleted, 0 if the version is not known."""
+        """Reports a change to a FederatedClient.
+
+        Args:
+            uid: The job's uid.
+            version: The client's resource version, None if it was deleted, or 0 if the version is unknown.
+        """
 
 
 class ClientIndex:

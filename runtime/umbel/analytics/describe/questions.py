@@ -54,10 +54,11 @@ class AnswerLayout:
 
 
 class DescribedRows:
-    """The rows that a silo contributes. A column of which too few persons have a value counts as missing.
+    """The rows that a silo contributes. A column in which too few persons have a value counts as missing.
 
-    ``heads`` is a `Headcount` of the rows that have a group and a weight, and of the others.
-    ``present`` has each column's persons.
+    Attributes:
+        heads: A ``Headcount`` of the rows that have a group and a weight, and of the other rows.
+        present: The number of persons with a value in each column.
     """
 
     def __init__(self, ctx: QuestionContext, index: int) -> None:
@@ -107,7 +108,11 @@ class DescribedRows:
                 yield group, {name: batch[name][chosen] for name in self.layout.columns}
 
     def products(self, centers: Floats, persons: Counts | None = None) -> dict[str, Any]:
-        """Returns sums for each pair of columns. ``persons``: those of each pair, if they are not its rows."""
+        """Returns the sums from which the correlation of each pair of columns is computed.
+
+        Args:
+            persons: The person count of each pair, if it is not the row count.
+        """
         if not self.layout.step.correlations:
             raise Refusal("NotApproved", "the step has no correlations")
         names = self.layout.numbers

@@ -37,10 +37,13 @@ class Numbers:
 def compute_moments(
     silos: Silos, ctx: ProgramContext, layout: AnswerLayout, index: int, counts: Mapping[str, Any]
 ) -> dict[str, Numbers]:
-    """Returns the means and standard deviations of the numeric columns. ``counts``: the sum of `describe_counts`.
+    """Returns the means and standard deviations of the numeric columns.
 
     The squared deviations are asked for in a second question, because subtracting the squared mean from a sum of
     squares would lose the digits of a small variance.
+
+    Args:
+        counts: The summed answers to ``describe_counts``.
     """
     positions = [layout.columns.index(name) for name in layout.numbers]
     present = np.stack([counts[f"counts{position}"][0] for position in positions])  # by column and group

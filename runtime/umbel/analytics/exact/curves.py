@@ -41,11 +41,14 @@ COMPARED_STEPS = 50  # the times that a step proposes, if its job has other curv
 
 @dataclass(frozen=True, slots=True)
 class OtherCurves:
-    """What a step must know of the job's other steps with the same time and event.
+    """What a step must know about the job's other steps with the same time and event columns.
 
-    ``chosen`` has the `times` of all these steps, and ``published`` the times of the earlier ones' estimates. ``joint``
-    takes the times that this step may use, and returns the earlier steps' cuts if it shares rows with them. ``cuts``
-    protects curves of the same rows even if the silos are too old for ``joint``. The new curves' cuts are added to it.
+    Attributes:
+        chosen: The ``times`` settings of all these steps.
+        published: The times of the earlier steps' estimates.
+        joint: Takes the times that this step may use, and returns the earlier steps' cuts if they share rows with it.
+        cuts: Protects curves of the same rows even if the silos are too old for ``joint``. The new curves' cuts are
+            appended.
     """
 
     chosen: Collection[float]

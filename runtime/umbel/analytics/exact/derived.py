@@ -43,10 +43,12 @@ SQUARES = -3
 class PublishedSum:
     """The sum behind one published mean or count.
 
-    It covers one ``cell`` of a step (see `StepCells`), or all of them. It adds up the indicator of ``level``, or the
-    values less ``center`` and divided by ``scale``, which keeps the products accurate. ``terms`` are those of a model
-    that gives no cell means, and that can only be compared with models of the same terms. ``has_total`` is false
-    for the count of a level if readers do not learn how many rows have any level.
+    It adds up either the indicator of ``level``, or ``(value - center) / scale``, which keeps the products accurate.
+
+    Attributes:
+        cell: Selects one of the step's cells (see ``StepCells``), or all of them.
+        terms: The terms of a model that gives no cell means, and so can only be compared with models of the same terms.
+        has_total: False for the count of a level if readers do not learn how many rows have any level.
     """
 
     step: int

@@ -78,11 +78,15 @@ def _hide_telling_means(numbers: Numbers, least: int) -> bool:
 
 
 def telling_means(distributions: Sequence[Distribution], mean: float, deviation: float, least: int) -> Mask:
-    """Returns which means would reveal a few rows. ``distributions`` and the result have all rows first, and then each
-    group. ``mean``, ``deviation``: of all rows.
+    """Returns a mask of the means that would reveal a few rows.
 
     If a column has two values, its mean says how many rows have each. If all but a few rows share one value, the mean
     gives the sum of those few. Such a mean is suppressed like the count that follows from it.
+
+    Args:
+        distributions: The distribution of all rows, followed by each group's. The result has the same order.
+        mean: The mean of all rows.
+        deviation: The standard deviation of all rows.
     """
     rows = np.array([group.rows for group in distributions])
     apart = np.array([group.rows - group.between(*mode) if (mode := group.mode()) else 0 for group in distributions])

@@ -24,7 +24,11 @@ MAX_JOINT_COUNTS = 2**22
 
 
 def _approved_times(steps: Sequence[Survival], units: Sequence[float], times: Sequence[float]) -> Floats:
-    """Raises Refusal unless each time lies on the grid of one of the steps."""
+    """Validates the requested times, and returns them sorted.
+
+    Raises:
+        Refusal: A time is not on any step's grid.
+    """
     ends = np.sort(np.array(times, np.float64))
     approved = np.zeros(len(times), bool)
     for step, unit in zip(steps, units, strict=True):

@@ -45,7 +45,11 @@ class StepCells:
         return math.prod(self.shape)
 
     def indicators(self, batch: Batch, selected: Mask) -> Floats:
-        """Returns a line of 0 and 1 for each cell. ``selected``: the rows that pass the step's filter."""
+        """Returns a 0/1 matrix of shape (cells, rows) that marks the rows in each cell.
+
+        Args:
+            selected: The rows that pass the step's filter.
+        """
         present = np.logical_and.reduce([~np.isnan(batch[name]) for name in self.needed])
         if self.weight:
             present &= batch[self.weight] != 0

@@ -72,7 +72,11 @@ class ModelCheck:
         return self._silos.sum("model_products", step=self._index, view=view, centres=self._centers, basis=basis)
 
     def _exposure(self, view: str, columns: Sequence[int], pairs: Floats | None = None) -> tuple[span.Exposure, str]:
-        """Returns what these columns set apart, and the terms that do it. ``pairs``: their products, if known."""
+        """Returns the small sets of rows that these columns isolate, and the names of the terms responsible.
+
+        Args:
+            pairs: The columns' pairwise products, if already known.
+        """
 
         def ask(basis: Floats, measures: Sequence[Floats]) -> Mapping[str, Any]:
             payload = {"step": self._index, "view": view, "centres": self._centers}

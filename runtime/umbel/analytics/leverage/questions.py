@@ -29,9 +29,10 @@ class RowMatrix(Protocol):
 
 
 class ModelMatrix:
-    """A silo's rows in a model, with the columns 1, those of the design, and the response (or the event).
+    """A silo's rows in a model. The columns are the constant, the design's columns, and the response or event.
 
-    ``stratum``: their number, if the model compares them only with each other.
+    Attributes:
+        stratum: The row count if the model compares these rows only with each other, otherwise 0.
     """
 
     def __init__(self, ctx: QuestionContext, index: int, view: str, centers: Floats) -> None:

@@ -56,15 +56,17 @@ def sum_low_leverage_rows(
     *,
     small_strata: bool = False,
 ) -> dict[str, Any]:
-    """Counts the rows whose leverage is high by any of the orthonormal bases ``measures``, and sums the products of the
-    others. ``stratum``: the number of the silo's rows, if it has an intercept of its own.
+    """Counts the high-leverage rows, and sums the products of the other rows.
 
-    In a silo of a few rows, that intercept alone gives every row a high leverage, although it is not published. So with
-    ``small_strata`` it can at most double a leverage. That restores what centering takes from rows that are at most
-    half of their silo.
+    The products get secret weights, which preserve the directions in which they vanish. Without the weights, the
+    difference from the products of all rows would show the server the rows that were set aside.
 
-    The products get secret weights, which keep the directions in which they vanish. Without those, the difference to
-    the products of all rows would show the server the rows that were set aside.
+    Args:
+        measures: Orthonormal bases. A row is set aside if its leverage is high in any of them.
+        stratum: The silo's row count, if the silo has its own intercept.
+        small_strata: Lets that intercept at most double a leverage. In a silo with few rows, the intercept alone would
+            give every row a high leverage, although it is not published. Doubling restores what centering takes from
+            rows that make up at most half of their silo.
     """
     kept = np.zeros((len(basis), len(basis)))
     sums = np.zeros(len(basis))
@@ -96,8 +98,9 @@ def sum_low_leverage_rows(
 class Exposure:
     """The result of the search for small sets of rows in a span.
 
-    ``few`` is a basis of the directions that describe too few rows, or None if there are none. ``lone`` says whether a
-    row has a leverage near 1.
+    Attributes:
+        few: A basis of the directions that describe too few rows, or None if there are none.
+        lone: Whether a row has a leverage near 1.
     """
 
     few: Floats | None

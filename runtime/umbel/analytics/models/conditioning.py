@@ -25,12 +25,16 @@ ROUNDING = 1e-11  # a remainder below this share of a power's magnitude has too 
 def first_iterate(
     start: Callable[[Parameters], Iterate], parameters: Parameters, intercept: Sequence[str], *, within_silos: bool
 ) -> tuple[Iterate, Parameters]:
-    """Returns the start of Newton's method, and the parameters with the basis in which the model is fitted.
+    """Returns the starting point of Newton's method, and the parameters with the basis in which the model is fitted.
 
-    ``start`` asks the silos for the derivatives in the basis of its argument. ``intercept`` has the intercept's name
-    if that is the first coefficient. Raises ProgramError if the columns are collinear.
+    The basis changes only for a model that cannot be fitted otherwise, because silos on Umbel 0.2 do not accept one.
 
-    The basis changes only for a model that cannot be fitted otherwise, because silos of Umbel 0.2 do not accept one.
+    Args:
+        start: Asks the silos for the derivatives in the basis of its argument.
+        intercept: Holds the intercept's name if that is the first coefficient, and is empty otherwise.
+
+    Raises:
+        ProgramError: The columns are collinear.
     """
 
     def check(first: Iterate, chosen: Parameters) -> tuple[Iterate, Parameters]:

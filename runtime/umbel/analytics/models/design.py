@@ -30,11 +30,12 @@ class FactorPart:
 
 
 class Design:
-    """The design matrix of a formula, as a recipe that any batch of rows can be put through.
+    """Builds a formula's design matrix for any batch of rows.
 
-    ``parameters`` has an entry for each column of the matrix except the intercept: the parts whose product the column
-    is. ``crossings`` has the sets of categorical columns whose cells the model distinguishes. ``with_numbers``
-    has the indices of the parameters that are no mere indicators of levels.
+    Attributes:
+        parameters: For each matrix column except the intercept, the factor parts whose product is that column.
+        crossings: The sets of categorical columns whose cells the model distinguishes.
+        with_numbers: The indices of the parameters that are not just level indicators.
     """
 
     def __init__(self, analysis: Analysis, formula: Formula, *, intercept: bool) -> None:
@@ -123,7 +124,7 @@ class Design:
         return tuple(len(self.levels[name]) for name in crossing)
 
     def matrix(self, batch: Batch, rows: int) -> Floats:
-        """Returns the transposed matrix, with a line for each parameter. ``batch``: without missing values."""
+        """Returns the transposed design matrix, of shape (parameters, rows), for a batch without missing values."""
         matrix = np.ones((len(self.parameters), rows))
         for line, parts in zip(matrix, self.parameters, strict=True):
             for part in parts:

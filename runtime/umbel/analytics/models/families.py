@@ -27,7 +27,12 @@ class Family(Protocol):
     def mean(self, predictor: Floats) -> Floats: ...
 
     def intercept(self, pieces: Pieces, mean: float, weight: float) -> float:
-        """Returns the best intercept. ``mean``: the weighted mean of the responses. ``weight``: the sum of weights."""
+        """Returns the intercept that fits best.
+
+        Args:
+            mean: The weighted mean of the responses.
+            weight: The sum of the weights.
+        """
 
 
 class Gaussian:

@@ -29,9 +29,12 @@ DECIMALS = 3  # an exact AUC is a fraction that would give the number of events
 def measure_fit(
     silos: Silos, index: int, model: GlmSpec, result: Mapping[str, Any], mean: float, min_count: int
 ) -> dict[str, Any]:
-    """Returns the measures that apply to the model. ``mean``: of the response less the offset.
+    """Returns the goodness-of-fit measures that apply to the model.
 
-    A model with weights gets no likelihood, because it has none if they are sampling or propensity weights.
+    A weighted model gets no likelihood, because sampling or propensity weights do not define one.
+
+    Args:
+        mean: The mean of the response minus the offset.
     """
     fit: dict[str, Any] = {}
     deviance = result["deviance"]

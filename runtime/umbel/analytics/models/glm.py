@@ -33,7 +33,11 @@ def fit_glm(
     hidden: Collection[str] = (),
     clusters: int = 0,
 ) -> FittedModel:
-    """Fits the model. ``clusters``: the number of persons, if the errors are to be clustered."""
+    """Fits the model by Newton's method, from the silos' summed derivatives.
+
+    Args:
+        clusters: The number of persons if the standard errors are clustered, otherwise 0.
+    """
     step = model.step
     rows = int(survey["rows"])
     has_intercept = model.intercept and not step.adjust_for_silo  # one for all silos

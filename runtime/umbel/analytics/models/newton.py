@@ -23,10 +23,11 @@ NORMAL_95 = float(ndtri(0.975))
 
 @dataclass(frozen=True, slots=True)
 class Iterate:
-    """One point in Newton's method: coefficients, with the deviance and the derivatives there.
+    """One point in Newton's method: the coefficients, with the deviance and the log-likelihood's derivatives there.
 
-    ``gradient`` and ``information`` are those of the log-likelihood. ``weight`` is the sum of the rows' weights in the
-    information matrix. ``scores`` is the middle of the sandwich estimator, if the step asks for robust errors.
+    Attributes:
+        weight: The sum of the rows' weights in the information matrix.
+        scores: The middle factor of the sandwich estimator, if the step asks for robust errors.
     """
 
     coefficients: Floats
@@ -59,7 +60,12 @@ def inverse(matrix: Floats) -> Floats:
 
 
 def check_rank(first: Iterate, names: Sequence[str], magnitudes: Floats, *, within_silos: bool) -> None:
-    """Raises ProgramError for the first column that is constant, or a combination of earlier ones."""
+    """Checks that the design matrix has full rank.
+
+    Raises:
+        ProgramError: A column is constant, or a combination of earlier columns. The message names the first such
+            column.
+    """
     diagonal = np.diag(first.information)
     for column in np.flatnonzero(diagonal <= first.weight * (1e-13 * magnitudes) ** 2).tolist():
         scope = "within each silo, and the model compares rows only there" if within_silos else "in all rows"

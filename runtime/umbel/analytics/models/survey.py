@@ -30,9 +30,10 @@ def is_complete(batch: Batch, weights: str | None) -> NDArray[np.bool_]:
 
 
 def drop_incomplete_rows(batches: Iterator[Batch], weights: str | None = None) -> Iterator[tuple[Batch, int, int]]:
-    """Yields the rows without missing values, their number, and how many others there were.
+    """Yields each batch's rows without missing values, their count, and the number of dropped rows.
 
-    ``weights``: the column of weights, whose 0 drops a row too.
+    Args:
+        weights: The name of the weight column. Rows with weight 0 are dropped too.
     """
     for batch in batches:
         kept = is_complete(batch, weights)
@@ -77,9 +78,10 @@ class ModelSums:
     def answer(
         self, ctx: QuestionContext, *, intercept: bool, within_silos: bool, informative: bool = True
     ) -> dict[str, Any]:
-        """Returns the sums, or zeros if the silo sits the model out.
+        """Returns the sums, or zeros if the silo does not take part in the model.
 
-        ``within_silos``: the model compares rows only within a silo.
+        Args:
+            within_silos: Whether the model compares rows only within a silo.
         """
         sums = dict(self.sums)
         if within_silos and rules_on_sum(ctx):
@@ -95,12 +97,13 @@ class ModelSums:
 class Parameters:
     """The parameters of a model that are estimated.
 
-    ``active`` marks them among the columns of the design; the other fields cover only these. ``references`` gives, for
-    each categorical column, the level with which the others are compared.
-
-    ``powers`` marks the columns that contain a power. ``basis`` has one line for each column that is fitted, as a
-    combination of the active ones, or is None if these are fitted as they are; see `conditioning`. ``magnitudes`` are
-    those of the fitted columns.
+    Attributes:
+        active: Marks the estimated columns of the design. The other fields cover only these columns.
+        magnitudes: The magnitudes of the fitted columns.
+        references: Each categorical column's reference level.
+        powers: Marks the columns that contain a power.
+        basis: One row per fitted column, as a combination of the active columns. None if those are fitted as they are.
+            See ``conditioning``.
     """
 
     active: NDArray[np.bool_]

@@ -29,7 +29,11 @@ CROWDED = 0.1  # a share of the events in one interval
 def count_by_time(
     silos: Silos, index: int, step: Survival, sums: Mapping[str, Any], min_count: int
 ) -> tuple[TimeGrid, Counts]:
-    """Returns the grid, and the rows by group, censoring or event, and time. ``sums``: the sum of `survival_rows`."""
+    """Returns the time grid, and the row counts by group, status (censored or event) and time.
+
+    Args:
+        sums: The summed answers to ``survival_rows``.
+    """
     if step.resolution:
         return _count_at_resolution(silos, index, step.resolution, step.interval or step.resolution)
     interval, counts = _count_in_intervals(silos, index, step, sums["time"] / sums["rows"], min_count)

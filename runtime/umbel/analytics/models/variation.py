@@ -29,7 +29,7 @@ class TermVariation:
         self._at_ends = np.zeros((2, width), np.int64)
 
     def add(self, matrix: Floats) -> None:
-        """``matrix`` has a line for each term."""
+        """Updates each term's extremes and their counts from a matrix of shape (terms, rows)."""
         self._rows += matrix.shape[1]
         for ends, counts, sign in zip(self._ends, self._at_ends, (1, -1), strict=True):
             values = sign * matrix
@@ -40,7 +40,10 @@ class TermVariation:
             ends[:] = lowest
 
     def answer(self) -> dict[str, Any]:
-        """``apart`` counts the rows above each term's minimum, and those below its maximum."""
+        """Returns the counts from which the server learns how each term varies within silos.
+
+        The entry ``apart`` counts the rows above each term's minimum, and the rows below its maximum.
+        """
         apart = self._rows - self._at_ends
         varies = apart.any(axis=0).astype(np.int64)
         return {"varyingSilos": varies, "varyingRows": varies * self._rows, "apart": apart}

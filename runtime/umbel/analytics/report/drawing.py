@@ -12,11 +12,13 @@ __all__ = ["COLORS", "MAX_LABEL", "ReportFigure", "box", "color", "line", "text"
 
 @dataclass(frozen=True, slots=True)
 class ReportFigure:
-    """A figure, for the report or for a file of its own.
+    """A figure, for the report or for a standalone file.
 
-    ``body`` has its SVG elements, and ``legend`` the name and the CSS class of each series. ``context`` is what the
-    report says elsewhere, and what a file of its own has to add to ``note``. A figure that ``is_only_exported``
-    shows too little for the report.
+    Attributes:
+        body: The SVG elements.
+        legend: The name and CSS class of each series.
+        context: What the report says elsewhere, and a standalone file has to add to ``note``.
+        is_only_exported: Whether the figure shows too little to appear in the report.
     """
 
     title: str

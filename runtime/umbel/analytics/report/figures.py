@@ -82,9 +82,14 @@ def _is_closed(bar: Json) -> bool:
 
 
 def _with_shares(wording: Wording, summary: Json, rows: int, column: Json) -> list[Json]:
-    """Returns a group's bins, each with its share. ``rows``: the group's size. ``column``: the summary of all rows.
+    """Returns a group's histogram bins, each with its share.
 
-    An exact result suppresses the last bin if it suppresses the group's number of values, so that is estimated.
+    An exact result that suppresses the group's number of values also suppresses the last bin, so that number is
+    estimated.
+
+    Args:
+        rows: The group's size.
+        column: The summary of all rows.
     """
     bins = summary["histogram"]
     if wording.is_rounded:

@@ -26,7 +26,11 @@ from umbel.report.validation.plot import Table
 
 
 class ExportedFile(NamedTuple):
-    """One table or figure of an export. ``notes``: its title, and what else notes.txt says about it."""
+    """One table or figure of an export.
+
+    Attributes:
+        notes: The file's entry in notes.txt, starting with its title.
+    """
 
     name: str
     content: bytes
@@ -121,7 +125,7 @@ def _export_by_silo(records: Sequence[Record], initial: Record | None) -> Iterat
 
 
 def _export_table(name: str, rows: Sequence[Sequence[str]], notes: Sequence[str]) -> ExportedFile:
-    """``rows``: the titles come first."""
+    """Encodes a table as a CSV file. The first row is the header."""
     return ExportedFile(f"{name}.csv", encode_csv(ReportTable(name, rows[0], rows[1:])), notes)
 
 

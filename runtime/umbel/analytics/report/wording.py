@@ -30,8 +30,10 @@ HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Surviva
 class ReportTable:
     """A table of text, for the console and the report.
 
-    A row whose first cell begins with a space is indented under the row above it. ``max_errors`` has the columns
-    that only an export adds, each with its heading first. ``for_export``, if set, is exported in this table's place.
+    Attributes:
+        rows: A row whose first cell begins with a space is indented under the row above it.
+        max_errors: The columns that only an export adds, each with its heading first.
+        for_export: A table to export in place of this one.
     """
 
     title: str
@@ -201,7 +203,7 @@ class Wording:
         return " ".join([*sentences, *self._withheld(step.get("withheld", ()))])
 
     def _dropped(self, step: Json) -> str:
-        """``dropped`` is None if it is suppressed."""
+        """Returns a sentence about the dropped rows. It gives a bound if their count is suppressed (None)."""
         dropped = step["dropped"]
         cause = "missing values" + (" or a weight of 0" if step.get("weights") else "")
         if dropped is None and "persons" in step:

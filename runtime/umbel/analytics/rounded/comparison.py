@@ -31,7 +31,11 @@ class _Smd(NamedTuple):
 
 
 def compare_groups(column: Mapping[str, Any], max_hidden: float, *, tests: bool) -> dict[str, Any]:
-    """Returns the `SMD`, and on request a ``test``. ``max_hidden``: the largest count that can be hidden."""
+    """Returns the standardized mean difference between the groups and, on request, a significance test.
+
+    Args:
+        max_hidden: The largest count that can be suppressed.
+    """
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     result: dict[str, Any] = dict.fromkeys([*SMD, "test"] if tests else SMD)
     if len(groups) < 2 or not all(group["count"] for group in groups):
@@ -52,7 +56,7 @@ def compare_groups(column: Mapping[str, Any], max_hidden: float, *, tests: bool)
 
 
 def _with_rounding_variance(group: Summary) -> Summary:
-    """Raises the standard deviation so that the variance of the mean includes its rounding."""
+    """Increases the standard deviation so that the variance of the mean includes its rounding error."""
     return {**group, "std": math.sqrt(group["std"] ** 2 + group["count"] * rounding_variance(group["step"]))}
 
 

@@ -106,10 +106,16 @@ def _rounding_variance(drops: Counts, at_risk: Counts, greenwood: Floats) -> Flo
 
 
 class _Curve:
-    """The estimate for one group, up to the moment ``last``, at which ``min_count`` persons are still followed.
+    """The survival estimate for one group.
 
-    ``persons`` counts them by their latest moment, and by that of their first event. ``weighted`` is ``counts`` with
-    any weights, and ``robust`` then replaces Greenwood's variance. The band needs independent rows.
+    Args:
+        persons: Person counts by their last observed time, and by the time of their first event.
+        weighted: ``counts`` with any weights applied.
+        robust: The variance that replaces Greenwood's if there are weights.
+        has_band: Whether to compute a confidence band, which needs independent rows.
+
+    Attributes:
+        last: The last time index at which ``min_count`` persons are still followed. The curve ends there.
     """
 
     def __init__(

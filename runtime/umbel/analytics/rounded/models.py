@@ -111,7 +111,12 @@ def _ask_survey(silos: Silos, index: int, question: str) -> tuple[Mapping[str, A
 
 
 def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likelihood: bool) -> dict[str, Any]:
-    """``rarer``: the persons with the rarer outcome. A likelihood assumes independent rows."""
+    """Rounds the goodness-of-fit measures for publication.
+
+    Args:
+        rarer: The number of persons with the rarer outcome.
+        has_likelihood: Whether to include the likelihood and the AIC, which assume independent rows.
+    """
     rounded: dict[str, Any] = {}
     if "rSquared" in fit:
         step = step_above(max(0.01, 3 / persons))
@@ -158,7 +163,11 @@ class _Terms:
             check_variation(survey, shown, design.names, min_count)
 
     def _count_rarer_outcome(self, persons: Counts) -> int:
-        """``persons`` has the outcomes on its first axis. Cells without any rows do not count."""
+        """Returns the lowest number of persons with the rarer outcome in any nonempty cell.
+
+        Args:
+            persons: Person counts, with the outcomes on the first axis.
+        """
         fewest = persons[NOT_ZERO]
         if self._family == "Binomial":
             fewest = np.minimum(fewest, persons[NOT_ONE])

@@ -31,7 +31,11 @@ def check_rounded(ctx: QuestionContext) -> None:
 
 
 def used_rows(ctx: QuestionContext, headcount: Counts, takes_part: bool) -> dict[str, Any]:
-    """Returns what `basis.rounded_basis` needs. ``headcount``: a `Headcount` of the rows that are kept, and dropped."""
+    """Returns this silo's contribution to ``basis.rounded_basis``.
+
+    Args:
+        headcount: The ``Headcount`` of the kept and the dropped rows.
+    """
     has_persons = takes_part and table_of(ctx).settings.person is not None
     return {"silos": takes_part, "personSilos": has_persons, "used": headcount * takes_part}
 

@@ -100,7 +100,11 @@ def apply_weights(silos: Silos, layout: AnswerLayout, index: int, result: dict[s
 
 
 def _replace_statistics(summary: dict[str, Any], lines: list[dict[str, float]]) -> None:
-    """``lines`` has the weighted moments of each level, or of the numbers. What was suppressed stays so."""
+    """Writes the weighted statistics into a summary. Suppressed values stay suppressed.
+
+    Args:
+        lines: The weighted moments of each level, or a single entry for a numeric column.
+    """
     if "counts" in summary:
         lines = [{} if count is None else line for line, count in zip(lines, summary["counts"], strict=True)]
         summary["shares"] = [line.get("mean") for line in lines]

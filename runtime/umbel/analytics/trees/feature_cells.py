@@ -59,9 +59,11 @@ class FeatureCells:
         return sorted(set(edges))
 
     def _cuts(self, before: list[int], size: int) -> list[int]:
-        """Returns the cells at which bins of ``size`` rows begin. A cell of that size has a bin of its own.
+        """Returns the cells at which bins of ``size`` rows begin. A cell of that size gets its own bin.
 
-        ``before``: the number of rows before each cell."""
+        Args:
+            before: The number of rows before each cell.
+        """
         cuts: list[int] = []
         start = 0
         while len(cuts) < self.bins:

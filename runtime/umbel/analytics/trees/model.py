@@ -53,7 +53,9 @@ class Feature:
 class BoostingSetup:
     """What is fixed before the first tree is grown.
 
-    ``base`` is the margin before the first tree. ``scale`` is a power of two above the range of a regression target.
+    Attributes:
+        base: The margin before the first tree.
+        scale: A power of two above the range of a regression target.
     """
 
     features: Sequence[Feature]
@@ -83,11 +85,12 @@ class BoostingSetup:
 
 @dataclass(frozen=True)
 class Tree:
-    """One decision tree.
+    """One decision tree. Its gains and covers are never sent to the silos.
 
-    Each row of ``splits`` has a node, a feature, a bin, and whether missing values go left. The root is node 0, and
-    split i makes the nodes 2i + 1 and 2i + 2. ``values`` has a float32 for each node. ``gains`` and ``covers`` are
-    never sent to the silos.
+    Attributes:
+        splits: One row per split: the node, the feature, the bin, and whether missing values go left. The root is node
+            0, and split i creates the nodes 2i + 1 and 2i + 2.
+        values: One value per node.
     """
 
     splits: Integers

@@ -22,8 +22,10 @@ from umbel.core.task_batch import JoinedJob
 class Buffers(NamedTuple):
     """The arrays in shared memory that a job needs.
 
-    ``broadcast`` holds what the server has sent, and ``working`` the copy of the model that the user's code changes.
-    ``reply`` is None unless the participant makes the reply.
+    Attributes:
+        broadcast: What the server has sent.
+        working: The copy of the model that the user's code changes.
+        reply: None unless the participant builds the reply.
     """
 
     broadcast: NDArray[np.uint8]
@@ -32,10 +34,13 @@ class Buffers(NamedTuple):
 
 
 class Shared(NamedTuple):
-    """The descriptors of the memory that the two processes of a client share.
+    """The file descriptors of the memory that the two processes of a client share.
 
-    ``control`` is for `Control`, and ``model`` holds the received model. The user's code writes to ``working``, from
-    where the update is read. ``private`` carries private parameters between ranks.
+    Attributes:
+        control: Backs ``Control``.
+        model: Holds the received model.
+        working: The user's code writes here, and the update is read from here.
+        private: Carries private parameters between ranks.
     """
 
     control: int
@@ -65,7 +70,12 @@ class Shared(NamedTuple):
 
 
 def create(label: str, *, grows: bool = False) -> int:
-    """Returns a descriptor of new, empty memory. ``label`` is its name in /proc. ``grows``: its size changes."""
+    """Returns a file descriptor for new, empty shared memory.
+
+    Args:
+        label: The memory's name in /proc.
+        grows: Whether the memory will be resized.
+    """
     if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create(label, os.MFD_CLOEXEC)
     if grows:  # the shared memory of macOS gets its size only once, so this is a file without a name

@@ -21,13 +21,18 @@ TRIAL = "umbel-preflight"  # the folder for what a preflight writes, in the stat
 class ClientSetup:
     """The first message to the user's process: which client to run, and where.
 
-    ``client``: module:object. ``paths``: come first on the import path. ``data``: where the silo keeps the dataset, or
-    None. ``place``: the fields of a `Place`, for a client with several ranks. ``rendezvous``: an address for their
-    libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
-    ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
-    `umbel.client.privacy.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and
-    does not train. ``table``: the site's settings for reading the dataset. ``shares_exceptions``: the type and the
-    place of an exception may leave the silo.
+    Attributes:
+        client: The client as ``module:object``.
+        data: Where the silo keeps the dataset, or None.
+        paths: Directories to prepend to the import path.
+        place: The fields of a ``Place``, for a client with several ranks.
+        rendezvous: An address at which the ranks' own libraries can meet.
+        workdir: The parent of the code's own working directory. Empty if the code needs none.
+        algorithm: The custom algorithm that may run here, as ``module:Class``.
+        privacy: The path that ``umbel.client.privacy.privacy_file`` reads. Empty if there is none.
+        answers_questions: Whether the job runs a program instead of training.
+        table: The site's settings for reading the dataset.
+        shares_exceptions: Whether an exception's type and location may leave the silo.
     """
 
     client: str
@@ -59,11 +64,13 @@ class ClientSetup:
 
 @dataclass(frozen=True, slots=True)
 class TaskRequest:
-    """A training or an evaluation, as the user's process gets it: the protocol's `Task` in plain values.
+    """A training or an evaluation, as the user's process gets it: the protocol's ``Task`` in plain values.
 
-    With ``training_loss``, the received model is first measured on the training data. ``token`` is the same each time
-    the task is repeated. ``receipt``, ``committed_round`` and ``best_round`` are the fields of the protocol's
-    `Committed`. An older server sends no receipt, and then it is None.
+    Attributes:
+        training_loss: Whether to first evaluate the received model on the training data.
+        token: Stays the same each time the task is repeated.
+        receipt: From the protocol's ``Committed``, like ``committed_round`` and ``best_round``. None from an older
+            server, which sends no receipt.
     """
 
     train: bool
@@ -129,9 +136,10 @@ class EvaluationReply:
 class DeclinedReply:
     """The answer of a user's process that has no result.
 
-    ``reason`` names the call that failed, and the type of its exception. Details stay in the silo's log.
-    ``unsupported`` means that the client cannot do what the task asks for. ``failure`` is a `Failure` as JSON, or None
-    if the user's code is not at fault.
+    Attributes:
+        reason: The call that failed, and the type of its exception. Details stay in the silo's log.
+        unsupported: Whether the client cannot do what the task asks for.
+        failure: A ``Failure`` as JSON, or None if the user's code is not at fault.
     """
 
     reason: str

@@ -22,7 +22,12 @@ MAX_NAMED_FILES = 20
 
 
 class CodeCheck:
-    """The comparison for one client. ``reference``, ``paths``: its options --client and --path."""
+    """Compares one client's code with the code in the server's image.
+
+    Args:
+        reference: The value of --client.
+        paths: The values of --path.
+    """
 
     def __init__(self, reference: str, paths: Sequence[str]) -> None:
         self._reference = reference

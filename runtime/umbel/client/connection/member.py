@@ -53,8 +53,10 @@ class ComeBack(UmbelError):
 class Timing:
     """The intervals and timeouts of a client's sessions, in seconds.
 
-    ``patience`` is how long the user's code may at least take to stop when the job has ended. ``farewell`` is how long
-    the client waits for the server to end the session after Stored, because closing it at once could lose that message.
+    Attributes:
+        patience: The minimum time that the user's code gets to stop when the job has ended.
+        farewell: How long the client waits for the server to end the session after Stored. Closing the session at once
+            could lose that message.
     """
 
     heartbeat: float = 15.0
@@ -68,9 +70,10 @@ class Timing:
 
 
 class Member(ABC):
-    """One silo's part in one job: its sessions with the server, one after the other.
+    """One silo's part in one job: its consecutive sessions with the server.
 
-    ``connect`` opens a connection. ``rest`` remembers over a restart for how long the server has sent the client away.
+    Args:
+        rest: Remembers across restarts how long the server has asked the client to stay away.
     """
 
     features: ClassVar[tuple[str, ...]]  # those that the client names in Hello, besides its protection's

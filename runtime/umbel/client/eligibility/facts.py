@@ -8,11 +8,13 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """A value is None if it could not be measured.
+    """The measured state of a silo's machine. A value is None if it could not be measured.
 
-    ``others``: the share of the CPU time, 0 to 1, that other programs used. ``idle``: seconds since the last input at a
-    terminal. ``mains``: whether the machine is on mains power. ``interfaces``: those of the default routes; empty if
-    there is no route.
+    Attributes:
+        others: The share of CPU time that other programs used, from 0 to 1.
+        idle: The seconds since the last terminal input.
+        mains: Whether the machine is on mains power.
+        interfaces: The network interfaces of the default routes. Empty if there is no route.
     """
 
     now: datetime.datetime

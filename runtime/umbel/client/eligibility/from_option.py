@@ -9,7 +9,11 @@ from umbel.client.eligibility.read import read_rules
 
 
 def make_guard(argument: str) -> EligibilityGuard:
-    """Raises RulesError if the rules cannot be used."""
+    """Returns a guard that checks this machine against the rules in --eligibility.
+
+    Raises:
+        RulesError: The rules cannot be used.
+    """
     rules = read_rules(argument)
     machine = Machine(load=rules.max_load is not None)
     return EligibilityGuard(lambda: find_obstacle(rules, machine.look()), partial=rules.on_loss == "SendPartial")

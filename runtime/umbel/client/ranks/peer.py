@@ -14,7 +14,9 @@ from umbel.common.failure import Failure
 class Peer:
     """Another rank, as rank 0 sees it.
 
-    ``failed`` is called when a request has failed at that rank. ``lost`` is called once, when the rank is gone.
+    Args:
+        failed: Called when a request has failed at that rank.
+        lost: Called once, when the rank is gone.
     """
 
     def __init__(

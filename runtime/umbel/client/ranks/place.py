@@ -13,7 +13,9 @@ MAX_LOCAL_RANKS = 64  # on one machine
 class Place:
     """The position of one rank among the ranks of a client.
 
-    ``local``: the rank's number among those of the same node. ``attempt``: differs for each start of the ranks.
+    Attributes:
+        local: The rank's index on its node.
+        attempt: An identifier that changes each time the ranks are started.
     """
 
     rank: int = 0

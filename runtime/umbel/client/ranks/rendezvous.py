@@ -36,8 +36,10 @@ LAST_PORT = 32000
 class Addresses:
     """The addresses at which the other ranks can reach rank 0.
 
-    ``hosts``: names of rank 0's host, the likeliest first. ``port``: the port of the channel. ``free_port``: a port of
-    the same host for the user's own libraries.
+    Attributes:
+        hosts: The names of rank 0's host, the likeliest first.
+        port: The channel's port.
+        free_port: A port on the same host for the user's own libraries.
     """
 
     hosts: tuple[str, ...]
@@ -68,8 +70,11 @@ def remove_old_addresses(state: Path) -> None:
 
 
 def hosts(place: Place, own: str = "") -> tuple[str, ...]:
-    """Returns the names by which other hosts may reach this one. ``own``: the name that the site gives; then it is the
-    only one."""
+    """Returns the names by which other hosts may reach this host.
+
+    Args:
+        own: A name configured by the site, which replaces all others.
+    """
     if own:
         return (own,)
     names = (place.node, socket.gethostname(), socket.getfqdn())
@@ -93,8 +98,13 @@ async def listen(
     tls: ssl.SSLContext | None,
     taken: int = 0,
 ) -> asyncio.Server:
-    """Listens on one port at all addresses of ``host``, or of this machine if it is empty. With port 0, IPv4 and IPv6
-    would get a different one each. ``taken``: a port that is promised to somebody else."""
+    """Listens on one port at all addresses of ``host``, or of this machine if ``host`` is empty.
+
+    The port is chosen beforehand, because port 0 would give IPv4 and IPv6 different ports.
+
+    Args:
+        taken: A port that is reserved for another use.
+    """
     while True:
         try:
             return await asyncio.start_server(welcome, host or None, free_port(taken), ssl=tls, limit=LINE_BYTES)

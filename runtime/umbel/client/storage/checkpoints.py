@@ -47,7 +47,12 @@ def is_packed(state: Mapping[str, Any]) -> bool:
 
 
 def reference_to(checkpoint: Checkpoint, round_: int, lost_rounds: int) -> Any:
-    """``round_``: that of the checkpoint's update. ``lost_rounds``: see `count_lost_rounds`."""
+    """Encodes a reference to a checkpoint as a byte array, for the silo's stored state.
+
+    Args:
+        round_: The round of the checkpoint's update.
+        lost_rounds: See ``count_lost_rounds``.
+    """
     fields = {"name": checkpoint.folder.name, "steps": checkpoint.steps, "closing": checkpoint.closing}
     fields |= {"at_top": checkpoint.at_top, "round": round_, "lost_rounds": lost_rounds}
     return np.frombuffer(json.dumps(fields).encode(), np.uint8)

@@ -52,7 +52,11 @@ def _read_state(path: Path) -> State:
 
 
 def _metadata(path: Path) -> dict[str, str]:
-    """Raises DamagedState."""
+    """Reads the metadata of a safetensors file.
+
+    Raises:
+        DamagedState: The file is corrupt.
+    """
     try:
         with safe_open(str(path), framework="numpy") as file:
             return dict(file.metadata() or {})
@@ -208,8 +212,14 @@ class ClientFiles:
     def keep_final(
         self, arrays: Mapping[str, Array], task: TaskRequest, about: Mapping[str, str] | None = None
     ) -> Path:
-        """Writes the final model, including the private parameters, and the private part of the best model. Returns the
-        path of the first. ``about``: further metadata."""
+        """Writes the final model, including its private parameters, and the private part of the best model.
+
+        Args:
+            about: Additional file metadata.
+
+        Returns:
+            The final model's path.
+        """
         metadata = {**FILE_METADATA, **(about or {}), "job_uid": self._uid}
         until_best = [] if task.best_round is None else self._generations_up_to(task.best_round)
         if until_best:

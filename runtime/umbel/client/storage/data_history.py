@@ -46,7 +46,11 @@ class DataHistory:
         asyncio.wrap_future(self._latest).add_done_callback(lambda _: self._note_waiting_tasks())
 
     async def finish(self, job_uid: str, round: int, examples: int) -> dict[str, Any]:
-        """Takes the digest again, and returns the ``data`` of the model's record. ``round``: the job's last."""
+        """Recomputes the data digest, and returns the ``data`` field of the model's record.
+
+        Args:
+            round: The job's last round.
+        """
         self._versions = self._versions or self._read_versions(job_uid)
         examples = examples or self._examples or (self._versions[-1]["examples"] if self._versions else 0)
         at_end = start_digest(self._dataset)

@@ -16,9 +16,13 @@ log = logging.getLogger("umbel.client")
 
 
 def store_record(state: Path, record_json: str, shared: Mapping[str, Array], data: Mapping[str, Any]) -> None:
-    """``record_json``: what the server has sent. ``data``: from `DataHistory.finish`.
+    """Adds this silo's data history and tensor digests to the server's record, and writes it next to the model.
 
-    The model is stored already, so a fault here is only logged.
+    The model is already stored, so an error here is only logged.
+
+    Args:
+        record_json: The record that the server has sent.
+        data: The result of ``DataHistory.finish``.
     """
     model = state / "model.safetensors"
     try:

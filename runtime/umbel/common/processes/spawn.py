@@ -17,12 +17,13 @@ from umbel.common.processes import forks, lifeline
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A process that is to be started. It ends when the process that has started it does.
+    """The specification of a child process. The child ends when the process that started it does.
 
-    ``streams``: the descriptors that become its standard input, output and error; None for that of this process.
-    ``descriptors``: others that it gets, under the same numbers. ``own_group``: whether it leads a new process group,
-    or joins that of this process. ``fork_server``: the socket to the fork server for the user's code, if the process
-    is to have it.
+    Attributes:
+        streams: The file descriptors for standard input, output and error. None inherits this process's stream.
+        descriptors: Other file descriptors to pass, under the same numbers.
+        own_group: Whether the child leads a new process group instead of joining this process's group.
+        fork_server: The socket to the fork server for the user's code, if the child should inherit it.
     """
 
     module: str
@@ -80,7 +81,11 @@ Spawned = Forked | asyncio.subprocess.Process
 
 
 async def spawn(command: Command, server: socket.socket | None) -> Spawned:
-    """Starts the command. ``server``: the socket to the fork server that is asked first."""
+    """Starts the command as a fork if possible, and otherwise in a new interpreter.
+
+    Args:
+        server: The socket to the fork server.
+    """
     if server is not None:
         with contextlib.suppress(OSError):  # the server has ended, or the system has no descriptors left for it
             return await _fork(command, server)
@@ -98,7 +103,11 @@ async def spawn(command: Command, server: socket.socket | None) -> Spawned:
 
 
 async def _fork(command: Command, server: socket.socket) -> Forked:
-    """Raises OSError if no process was started."""
+    """Asks the fork server to start the command.
+
+    Raises:
+        OSError: No process was started.
+    """
     environment, descriptors = command.inherited()
     request = {
         "module": command.module,

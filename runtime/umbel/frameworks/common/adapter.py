@@ -94,9 +94,12 @@ def refuse_proximal(ctx: Context) -> None:
 class Adapter(Client):
     """A client made of a script's functions. Each framework has a subclass.
 
-    ``_train`` and ``_evaluate`` are the user's functions. They are always called with the context as third argument.
-    ``how_frozen``, ``how_buffers`` and ``how_stops`` tell the user of ``--dry-run`` how the framework marks such
-    tensors, and from what it is inferred whether a training can stop early.
+    The user's functions are stored as ``_train`` and ``_evaluate``, which always take the context as third argument.
+
+    Attributes:
+        how_frozen: Text for ``--dry-run`` on how the framework marks frozen tensors.
+        how_buffers: Text for ``--dry-run`` on how the framework marks buffers.
+        how_stops: Text for ``--dry-run`` on how Umbel infers whether a training can stop early.
     """
 
     evaluates_by_example = True  # so it may release metrics under differential privacy
@@ -165,8 +168,14 @@ class Adapter(Client):
         return None
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
-        """Raises Unsupported if the model that `initial` has just made cannot be trained in such rounds. There is no
-        data yet. ``zeros``: if the job starts from a file, the names of its tensors that hold only zeros."""
+        """Checks the model that ``initial`` has just created, before any data is available.
+
+        Args:
+            zeros: The names of the all-zero tensors, if the job starts from a file.
+
+        Raises:
+            Unsupported: The model cannot be trained in this job's rounds.
+        """
 
     def share_with(self, another: Self) -> None:
         """Gives a copy for another virtual client what is costly to make and the same for all of them."""

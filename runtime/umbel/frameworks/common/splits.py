@@ -15,9 +15,14 @@ def is_data_module(data: Any) -> bool:
 
 
 def splits_of(data: Any, applies_hooks: bool, *, trains: bool = True) -> Any:
-    """Returns (training data, held-out data or None) of a LightningDataModule or a DatasetDict, and anything else as it
-    is. ``applies_hooks``: the caller passes the data module itself to a trainer. ``trains``: False in a test silo,
-    whose training data is None."""
+    """Splits a LightningDataModule or a DatasetDict into (training data, held-out data or None).
+
+    Any other value is returned unchanged.
+
+    Args:
+        applies_hooks: Whether the caller passes the data module itself to a trainer.
+        trains: False in a test silo, whose training data is None.
+    """
     if is_data_module(data):
         hooks = [] if applies_hooks else [name for name in BATCH_HOOKS if _overrides(data, name)]
         if hooks:

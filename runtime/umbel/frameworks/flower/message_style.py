@@ -53,7 +53,12 @@ class MessageStyle:
         return app.RecordDict({arrays_key: to_record(arrays), config_key: app.ConfigRecord(dict(config))})
 
     def parse_reply(self, kind: str, message: Any) -> FlowerReply:
-        """Raises ReturnError, or FlowerError if the app does not handle this kind of message."""
+        """Extracts the arrays, the weight and the numeric metrics from a Flower reply.
+
+        Raises:
+            ReturnError: The reply is malformed, or reports an error.
+            FlowerError: The app does not handle this kind of message.
+        """
         if not isinstance(message, flwr().app.Message):
             raise ReturnError(f"the Flower app's {kind} returned {type(message).__name__}; return a Message")
         if message.has_error():

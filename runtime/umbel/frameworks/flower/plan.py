@@ -51,7 +51,11 @@ class ServerAppPlan:
 
 
 def extract_plan(server_app: Any, run_config: dict[str, Any]) -> ServerAppPlan:
-    """Raises FlowerError, and whatever the app raises."""
+    """Runs a ServerApp far enough to learn its strategy, initial model and rounds. The app's exceptions propagate.
+
+    Raises:
+        FlowerError: Umbel does not support what the app does.
+    """
     context = flwr().app.Context(RUN_ID, 0, {}, flwr().app.RecordDict(), dict(run_config))
     return _plan_from_main(server_app, context) if server_app._main else _plan_from_components(server_app, context)
 

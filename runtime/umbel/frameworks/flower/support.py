@@ -42,7 +42,11 @@ class EquivalentStrategy(NamedTuple):
 
 
 def translate_strategy(strategy: object) -> EquivalentStrategy:
-    """Raises FlowerError if Umbel would compute another model than ``strategy`` does."""
+    """Returns the name and parameters of the Umbel strategy that is equivalent to a Flower strategy.
+
+    Raises:
+        FlowerError: Umbel would compute a different model.
+    """
     class_name = type(strategy).__name__
     base = _flower_base_class(strategy).__name__
     if base not in STRATEGIES:
@@ -76,7 +80,11 @@ def _flower_base_class(strategy: object) -> type:
 
 
 def check_mods(client_app: Any) -> None:
-    """Raises FlowerError for Flower's privacy mods. They need its server, or draw noise from the public seed."""
+    """Rejects Flower's privacy mods, which need Flower's server or draw noise from the public seed.
+
+    Raises:
+        FlowerError: The app uses such a mod.
+    """
     for handler in (client_app._call, *client_app._registered_funcs.values()):
         for mod in _iter_closure_values(handler):
             # A mod is a function, or an object whose class may derive from one of Flower's.

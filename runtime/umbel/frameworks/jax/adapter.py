@@ -260,8 +260,12 @@ def _is_number(leaf: Any) -> bool:
 
 
 def _is_parameter(path: tuple[Any, ...], leaf: Any, is_module: bool) -> bool:
-    """Whether a leaf is sent. ``is_module``: the tree has functions and flags too, as modules of Equinox do. Then plain
-    numbers among the attributes are settings, such as the rate of a dropout."""
+    """Returns whether a pytree leaf is sent as part of the model.
+
+    Args:
+        is_module: Whether the tree also holds functions and flags, as Equinox modules do. If so, plain numbers among
+            its attributes are settings, such as a dropout rate.
+    """
     is_setting = is_module and bool(path) and isinstance(path[-1], jax.tree_util.GetAttrKey)
     return not _is_prng_key(leaf) and (isinstance(leaf, ARRAYS) or (_is_number(leaf) and not is_setting))
 

@@ -274,8 +274,14 @@ class SklearnAdapter(Adapter, ModelBuilder):
         return buffers
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
-        """Raises ReturnError if the model was fitted to other classes than the job's. Its weights would then belong to
-        others too. ``error``: what scikit-learn raised."""
+        """Checks that the model was fitted to the job's classes, since its weights would otherwise mean something else.
+
+        Args:
+            error: The exception that scikit-learn raised, if any.
+
+        Raises:
+            ReturnError: The classes differ.
+        """
         predictor = fitted_state.final_step(model)
         classes = self._estimators.classes
         labels = getattr(predictor, "classes_", None)

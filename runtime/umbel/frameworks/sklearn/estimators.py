@@ -42,9 +42,10 @@ def check_solver(estimator: Any, ctx: Context) -> None:
 
 
 def warn_of_schedule_resets(estimator: Any, knows_round: bool, ctx: Context) -> AbstractContextManager[None]:
-    """Applies to one call of `train`, and names the schedules that the next round's new estimator will lack.
+    """Watches one call of ``train``, and warns of schedules that the next round's new estimator will lack.
 
-    ``knows_round``: `train` takes the context, so it can set the estimator up for each round.
+    Args:
+        knows_round: Whether ``train`` receives the context, and so can configure the estimator for each round.
     """
     is_perceptron = isinstance(estimator, MLPClassifier | MLPRegressor)
     if is_perceptron and estimator.solver == "sgd" and estimator.learning_rate != "constant":

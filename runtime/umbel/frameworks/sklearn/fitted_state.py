@@ -133,7 +133,11 @@ def check_scalers(model: Any) -> None:
 
 
 def refuse_nested_scalers(model: Any) -> None:
-    """Raises Unsupported for a scaler within a step of a pipeline that was just fitted. Its arrays are never sent."""
+    """Rejects a scaler nested inside a step of a freshly fitted pipeline, because its arrays are never sent.
+
+    Raises:
+        Unsupported: The pipeline has such a scaler.
+    """
     for _, step in list_steps(model)[:-1]:
         for inner in _iter_nested_steps(step):
             if type(inner).__name__ in SCALERS and getattr(inner, "strategy", "") != "constant":

@@ -77,9 +77,12 @@ def check_poolable(model: Any, ctx: Context) -> None:
 
 
 def prepare_for_training(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
-    """Makes the scalers of a loaded model collect statistics. ``private``: patterns of names that stay in the silo.
+    """Makes the scalers of a loaded model collect statistics.
 
     A scale that has no statistics is left alone: it is private, or was given with the initial model.
+
+    Args:
+        private: Patterns for the parameter names that stay in the silo.
     """
     for prefix, step, statistics in _poolable_steps(model):
         received = parameters.get(prefix + BUFFER)
@@ -103,8 +106,10 @@ def compute_contributions(
 ) -> dict[str, Floats]:
     """Returns the statistics that a silo sends after its training, by their names in the model.
 
-    ``silo_state`` keeps what each scaler has seen last, which also counts in later rounds in which
-    `train` does not fit that scaler. ``factor``: as in `Statistics.contribution`.
+    Args:
+        silo_state: Stores each scaler's latest statistics, which also count in later rounds in which ``train`` does not
+            fit that scaler.
+        factor: See ``Statistics.contribution``.
     """
     buffers = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
     buffers |= {name: np.zeros_like(array) for name, array in buffers.items() if _is_inherited(array, round_)}

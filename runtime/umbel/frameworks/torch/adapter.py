@@ -183,7 +183,7 @@ class TorchAdapter(Adapter, ModelBuilder):
         return super().evaluate(parameters, ctx)
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        """`_measure` itself evaluates per example under DP-SGD, so that the module is loaded only once."""
+        """Delegates to ``_measure``, which itself evaluates per example under DP-SGD, so the module loads only once."""
         return self._measure(parameters, batches, ctx)
 
     def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> PrivateTraining | None:
@@ -289,11 +289,14 @@ class TorchAdapter(Adapter, ModelBuilder):
     def _rehearse(
         self, parameters: Mapping[str, Any], ctx: Context, made_in: int, extent: contextlib.AbstractContextManager[Any]
     ) -> None:
-        """Runs a throwaway training, so that `train` creates again the optimizers that it kept before a restart.
+        """Runs a throwaway training, so that ``train`` recreates the optimizers that it kept before a restart.
 
-        The context manager ``extent`` ends that training. Afterwards the weights, the silo's state and the random
-        numbers are again those of the round's beginning. ``made_in``: the round in which `train` first created the
-        optimizers. It sees that round again, since it may create them under ``if ctx.round == 1``.
+        Afterwards the weights, the silo's state and the random generators are reset to the start of the round.
+
+        Args:
+            made_in: The round in which ``train`` first created the optimizers. It sees that round again, since it may
+                create them under ``if ctx.round == 1``.
+            extent: A context manager that ends the throwaway training.
         """
         managed = self._managed_module(ctx)
         module = managed.restore(self._client_token)
@@ -453,9 +456,11 @@ class TrainerAdapter(TorchAdapter):
 
 @contextlib.contextmanager
 def attach_trainers(module: torch.nn.Module, ctx: Context, continues: bool, state: dict[str, Any]) -> Iterator[None]:
-    """Connects a trainer of Lightning or transformers to the round, whoever has made it: an adapter, or `train` itself.
+    """Connects a Lightning or transformers trainer to the round, whether an adapter or ``train`` creates it.
 
-    ``continues``: the trainer's schedule goes on over the rounds. ``state``: what the adapter keeps between them.
+    Args:
+        continues: Whether the trainer's schedule continues across rounds.
+        state: What the adapter keeps between rounds.
     """
     with contextlib.ExitStack() as stack:
         if lightning_hooks.package_of(module) is not None:

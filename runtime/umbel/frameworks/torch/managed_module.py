@@ -74,7 +74,11 @@ class ManagedModule:
         refuse_sharded(self._module)
 
     def optimizers(self, search: bool) -> KeptOptimizers:
-        """Returns the optimizers that the script had made at the first call. ``search``: there may be some."""
+        """Returns the optimizers that the script had created when this method was first called.
+
+        Args:
+            search: Whether there may be any optimizers to find.
+        """
         if self._optimizers is None:
             self._optimizers = KeptOptimizers(self._module, search)
         return self._optimizers
@@ -196,8 +200,11 @@ class ManagedModule:
     def refuse_new_layers(self, trained: torch.nn.Module, stepped: set[torch.Tensor]) -> None:
         """Raises ReturnError if a call has added parameters and trained them, since their values would be lost.
 
-        ``stepped``: the parameters outside the original module that an optimizer has updated. One is not lost if it
-        replaces an original tensor: under the same name, or as its pruned or parametrized form.
+        A parameter is not lost if it replaces an original tensor: under the same name, or as its pruned or parametrized
+        form.
+
+        Args:
+            stepped: The parameters outside the original module that an optimizer has updated.
         """
         originals = set(self._tensors.values())
         added = {p for p in trained.parameters() if p not in originals and (p in stepped or p.grad is not None)}

@@ -73,8 +73,14 @@ _one_at_a_time = threading.Lock()
 
 
 def perform(request: bytes, model: tuple[int, bytes] | None, common: SharedSetup) -> bytes:
-    """Returns the answer to a request for `Executor.execute`; both are pickled. ``model``: its version, and the
-    request that hands it over; None if the work has all that it needs. Raises ClientError."""
+    """Runs a pickled ``Executor.execute`` request in the worker's child process, and returns the pickled answer.
+
+    Args:
+        model: The model's version and the request that transfers it, or None if ``request`` is self-contained.
+
+    Raises:
+        ClientError: The request failed.
+    """
     with _one_at_a_time:
         if _beside and _beside[0].simulation != common.simulation:
             _beside.pop().close()

@@ -66,5 +66,8 @@ class RemoteClients(Clients):
 
     @abstractmethod
     def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
-        """Yields work and answers in the order of ``works``, while the processes do what comes next. ``method``: see
-        `Executor.execute`."""
+        """Yields each batch with its answer, in order, while the processes already work on later batches.
+
+        Args:
+            method: See ``Executor.execute``.
+        """

@@ -21,7 +21,11 @@ class Census:
         self._test_silos = clients.plan.job.spec.test_silos
 
     def examples(self, silos: Sequence[str]) -> list[int]:
-        """Raises ClientError if no round could reach its quorum."""
+        """Returns each client's example count, and warns about clients without examples.
+
+        Raises:
+            ClientError: No round could reach its quorum, or a test silo is too small.
+        """
         counts = self._clients.examples(silos)
         plan = self._clients.plan
         self._in_a_row = 0 if any(counts) else self._in_a_row + len(counts)

@@ -43,10 +43,14 @@ def stored_places(row: Sequence[Any]) -> Sequence[int]:
 class Sheet:
     """The cells of one sheet.
 
-    ``rows`` may lack empty rows, and a row that is a dict lacks its empty cells. ``errors`` has the row, column and
-    text of each formula that failed. ``merged`` has the first row, last row and columns of merged cells.
-    ``formulas`` has a bit for each formula of a row, by column. ``aggregates`` are cells that summarize their column.
-    ``zeros`` has the formulas whose stored result is 0, and ``calculated`` the columns in which one has another result.
+    Attributes:
+        rows: The rows by index. Empty rows may be absent, and a row that is a dict omits its empty cells.
+        errors: The row, column and text of each formula that failed.
+        merged: The first row, last row and columns of each merged range.
+        formulas: For each row, a bit mask of the columns that hold a formula.
+        aggregates: The cells that summarize their column.
+        zeros: The formula cells whose stored result is 0.
+        calculated: The columns in which a formula has another result.
     """
 
     rows: dict[int, list[Any] | dict[int, Any]] = field(default_factory=dict)

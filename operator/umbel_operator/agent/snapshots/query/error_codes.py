@@ -31,7 +31,12 @@ REFUSED_LOGINS: dict[str, Collection[int | str]] = {
 
 
 def find_cause(error: BaseException, dialect: str) -> Cause:
-    """``error``: the driver's own. ``dialect``: SQLAlchemy's name of the database."""
+    """Classifies a database error as a refused login, an outage or unclear.
+
+    Args:
+        error: The driver's own exception.
+        dialect: SQLAlchemy's name for the database.
+    """
     code = _code_of(error)
     state = str(getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or "")
     if code in REFUSED_LOGINS.get(dialect, ()) or state.startswith(REFUSED_LOGIN_STATES):

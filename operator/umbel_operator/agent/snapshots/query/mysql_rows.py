@@ -41,7 +41,7 @@ def limit_query(connection: Connection, seconds: int) -> Callable[[], None]:
 
 
 def _refuse_file_output(query: str) -> None:
-    """Raises SnapshotError for a query that writes a file, which even a read-only transaction may do."""
+    """Raises SnapshotError if the query writes a file, which even a read-only transaction may do."""
     without_quotes_and_comments = MYSQL_TOKENS.sub(" ", query)
     if INTO_FILE.search(without_quotes_and_comments):
         raise SnapshotError("the query would write its rows to a file on the database's server; remove its INTO clause")
@@ -65,10 +65,14 @@ def _fixed_offset(zone: str, column: str) -> tzinfo | None:
 
 
 class MysqlRows(QueryRows):
-    """The rows of one query, as lines of CSV. BIT(1) becomes 0 or 1.
+    """The rows of one query, as CSV lines. BIT(1) becomes 0 or 1.
 
-    ``with_offsets``: a TIMESTAMP, which is an instant, gets the offset of the session that shows it. The session's zone
-    stays, since it decides what a query's dates mean. Raises SnapshotError.
+    Args:
+        with_offsets: Whether a TIMESTAMP, which is an instant, gets the session's UTC offset. The session's time zone
+            is left unchanged, since it decides what the query's dates mean.
+
+    Raises:
+        SnapshotError: The query or its result cannot be exported.
     """
 
     def __init__(self, connection: Connection, query: str, max_rows: int | None, *, with_offsets: bool) -> None:

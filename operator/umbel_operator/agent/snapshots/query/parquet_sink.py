@@ -38,7 +38,12 @@ class ParquetSink:
         self._writer: pyarrow.parquet.ParquetWriter | None = None
 
     def write(self, lines: bytes) -> None:
-        """Raises SnapshotError or OSError."""
+        """Appends a block of CSV lines, and starts a new part file if the schema has changed.
+
+        Raises:
+            SnapshotError: The values cannot be converted.
+            OSError: The file cannot be written.
+        """
         cells = self._split_cells(lines)
         types = zip(self._names, self._types(), strict=True)
         table = pa.table({name: self._convert(name, cells[name], type_) for name, type_ in types})

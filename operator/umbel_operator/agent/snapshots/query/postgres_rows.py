@@ -29,7 +29,7 @@ TYPES = {
 
 
 class PostgresRows:
-    """The rows of one query, as lines of CSV. ``connection``: one of psycopg."""
+    """The rows of one query on a psycopg connection, as CSV lines."""
 
     def __init__(self, connection: Any, query: str, max_rows: int | None) -> None:
         self._cursor = connection.cursor()

@@ -80,12 +80,18 @@ class CountedMetrics(WithRemarks):
 def evaluate_per_example(
     evaluate: Evaluate, held_out: Loader, wanted: counts.Ranges, persons: Callable[[Any], Any] | None = None
 ) -> Mapping[str, float]:
-    """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
-    of the last example, and are there only for the notice in the silo's log that they are not released.
+    """Returns the metrics that Umbel can count, with the same weight for each example or person.
 
-    ``wanted``: the metrics that the job releases. Those with several counts are there even if no example adds to them.
-    Otherwise an `evaluate` that returns a recall only for positives would show whether the silo has one. Raises
-    Unsupported.
+    Other metrics have the last example's value. They are included only so that the silo's log can say that they are not
+    released.
+
+    Args:
+        wanted: The metrics that the job releases. Metrics with several counts are returned even if no example adds to
+            them. Otherwise an ``evaluate`` that returns a recall only for positives would reveal whether the silo has a
+            positive example.
+
+    Raises:
+        Unsupported: The data or the ``evaluate`` function does not allow per-example evaluation.
     """
     totals: dict[str, Any] = {name: np.zeros(counts.size_of(name)) for name in wanted if name != ACCURACY}
     by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row

@@ -52,8 +52,9 @@ class FitParameters(dict[str, Any]):
 class JobCounters:
     """The counters that callbacks read in one round.
 
-    ``optimizer`` is the one that the factory has compiled, or None. ``knows_round``: `train` gets the context, and may
-    already add the earlier rounds.
+    Args:
+        optimizer: The optimizer that the factory has compiled, or None.
+        knows_round: Whether ``train`` receives the context, and so may already account for earlier rounds.
     """
 
     def __init__(
@@ -102,7 +103,10 @@ class JobCounters:
         return int(keras.ops.convert_to_numpy(self._optimizer.iterations))
 
     def _call_hook(self, hook: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-        """``iterations`` is an inherited property, so it can be hidden only in a class."""
+        """Calls a callback's hook while the optimizer's ``iterations`` includes the earlier rounds.
+
+        That property is inherited, so it can be shadowed only on a class.
+        """
         if self._in_hook or not self._earlier:
             return hook(*arguments, **named)
         kind = keras.optimizers.Optimizer

@@ -49,7 +49,10 @@ def _has_rows(value: Any) -> bool:
 
 
 def show_all_steps(batches: Any) -> None:
-    """`fit` ends at the cardinality of a tf.data.Dataset, but a round's ``steps`` may take more than one pass."""
+    """Makes a tf.data.Dataset report the round's step count as its cardinality, if that count is larger.
+
+    Keras ends ``fit`` at the cardinality, but a round's ``steps`` may take more than one pass.
+    """
     if type(batches) is Batches and isinstance(batches._source, BatchWindow):
         cardinality = getattr(batches, "cardinality", None)
         steps = len(batches._source)
@@ -84,5 +87,9 @@ def _making(name: str) -> Callable[..., Any]:
 
 
 def _step(function: Callable[[Any], Any], batches: Any) -> Any:
-    """Raises StopIteration, which Keras catches, if no batch is left."""
+    """Calls a Keras step function, after checking that a generator has another batch.
+
+    Raises:
+        StopIteration: No batch is left. Keras catches this.
+    """
     return function(itertools.chain([next(batches)], batches) if isinstance(batches, GeneratorType) else batches)

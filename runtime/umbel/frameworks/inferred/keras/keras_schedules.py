@@ -68,8 +68,12 @@ LOSS_SCALE = ("dynamic_scale", "step_counter")  # the variables of a LossScaleOp
 def carried(
     model: Any, optimizer: Any, state: dict[str, Any], ctx: Context, knows_round: bool, kept: KeptCallbacks
 ) -> Iterator[None]:
-    """Applies to one round's training. ``optimizer``: the one that the factory has compiled, which was just reset.
-    ``knows_round``: `train` gets the context, and may already add the earlier rounds to its epochs."""
+    """Restores the optimizer's state and learning rate before one round's training, and saves them afterwards.
+
+    Args:
+        optimizer: The optimizer that the factory has compiled, which was just reset.
+        knows_round: Whether ``train`` receives the context, and so may already add earlier rounds to its epochs.
+    """
     variables = {f"{OPTIMIZER}{n}": variable for n, variable in enumerate(getattr(optimizer, "variables", ()))}
     scale = {name: getattr(optimizer, name) for name in LOSS_SCALE if hasattr(optimizer, name)}
     for name, variable in (variables | scale).items():
@@ -226,10 +230,13 @@ def _scheduled_rate(optimizer: Any, state: dict[str, Any], goes_on: bool) -> Ite
 
 @contextlib.contextmanager
 def _changed_rate(arguments: dict[str, Any], optimizer: Any, state: dict[str, Any], goes_on: bool) -> Iterator[None]:
-    """Carries the learning rate if a callback has changed it, unless the script has set another since.
+    """Carries over a learning rate that a callback has changed, unless the script has set another since.
 
-    ``arguments``: those of `fit`. The rate is set after the callbacks' `on_train_begin`, which a plain script calls
-    only once, so that its changes do not add up.
+    The rate is set after the callbacks' ``on_train_begin``, which a plain script calls only once, so that the changes
+    made there do not accumulate.
+
+    Args:
+        arguments: The arguments of ``fit``.
     """
     compiled = _rate(optimizer)
     last = state.pop(CHANGED_RATE, None)

@@ -19,7 +19,11 @@ def flags(model: Any) -> Any:
 
 @contextlib.contextmanager
 def carried(model: Any, first: Any, state: dict[str, Any]) -> Iterator[None]:
-    """Applies to one round's training. ``first``: the flags that the factory has set."""
+    """Restores the ``trainable`` flags before one round's training, and saves any changes afterwards.
+
+    Args:
+        first: The flags that the factory has set.
+    """
     if _set(model, state.pop(FLAGS, first)):
         model.train_function = None
         model.test_function = None

@@ -145,9 +145,10 @@ class OtherOptimizers:
 
     @contextlib.contextmanager
     def _first_training(self, new: Mapping[str, Any], ctx: Context) -> Iterator[None]:
-        """Looks after a rate that `train` sets once, which the reset would take from the other silos of the process.
+        """Tracks a learning rate that ``train`` sets only once, which the process's other silos would lose on reset.
 
-        ``new``: the optimizers of which this silo has stored nothing yet.
+        Args:
+            new: The optimizers for which this silo has no stored state yet.
         """
         before = {prefix: (_rate(it), steps_of(it), it.built) for prefix, it in new.items()}
         flags = self._flags() if new else set()

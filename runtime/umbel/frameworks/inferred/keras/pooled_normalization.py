@@ -47,7 +47,11 @@ CHANGING = Remark(
 
 
 def normalizations(model: Any, weights: Mapping[str, Any]) -> list[PooledNormalization]:
-    """Returns the model's layers that can be adapted. ``weights``: its variables by name."""
+    """Returns the model's Normalization layers that can be adapted.
+
+    Args:
+        weights: The model's variables by name.
+    """
     names = {id(variable): name for name, variable in weights.items()}
     layers = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
     return [PooledNormalization(layer, names) for layer in layers if layer.weights]
@@ -124,7 +128,11 @@ class PooledNormalization:
             call_of(ctx).report.add(NOT_POOLED)
 
     def contribution(self, received: Mapping[str, Any], state: Mapping[str, Any], round_: int, factor: float) -> Any:
-        """Returns the buffer to send. ``factor``: the silo's examples, divided by its weight in the server's mean."""
+        """Returns the statistics buffer that the silo sends.
+
+        Args:
+            factor: The silo's example count, divided by its weight in the server's mean.
+        """
         rounds = self._rounds(received)
         rows = np.array(received[self.buffer])
         if rounds >= round_:  # they came with the initial model, from another job's data

@@ -40,9 +40,13 @@ class Position(NamedTuple):
 
 
 class Epochs:
-    """The epochs of one trainer that is about to train. ``package``: Lightning, as the script has imported it.
-    ``batches``: those of an epoch, if the loader has no length and an earlier round has counted them.
-    ``by_hooks``: the batches that are accumulated from an epoch on."""
+    """The epochs of one trainer that is about to train.
+
+    Args:
+        package: The Lightning package that the script has imported.
+        by_hooks: Maps an epoch to the number of batches that are accumulated from that epoch on.
+        batches: The batches per epoch, if the loader has no length and an earlier round has counted them.
+    """
 
     def __init__(self, trainer: Any, package: Any, by_hooks: dict[int, int], batches: int = 0) -> None:
         self._by_hooks = {0: trainer.accumulate_grad_batches} | by_hooks

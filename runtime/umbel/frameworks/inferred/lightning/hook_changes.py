@@ -70,8 +70,13 @@ class HookChanges:
 
     @contextlib.contextmanager
     def carried(self, begin: Position, end: Position, finetunes: bool) -> Iterator[None]:
-        """``begin`` and ``end``: the round's place in the whole training. ``finetunes``: a callback that is replayed
-        may set learning rates."""
+        """Wraps the module's hooks for one round, so that their changes carry over between rounds.
+
+        Args:
+            begin: Where the round starts in the whole training.
+            end: Where the round ends.
+            finetunes: Whether a replayed callback may set learning rates.
+        """
         begins_mid_epoch = bool(begin.rest)
         self._within_epoch = begins_mid_epoch and self._stored.get("epoch", begin.epochs) == begin.epochs
         self._end = end

@@ -181,7 +181,11 @@ class Accumulation(TrainerPart):
             self._trainer.accumulate_grad_batches = self._last()
 
     def note(self, epoch: int, at_start: bool) -> bool:
-        """Records the present value. Returns whether it is new. ``at_start``: it applies to the whole epoch."""
+        """Records the trainer's ``accumulate_grad_batches``, and returns whether it has changed.
+
+        Args:
+            at_start: Whether the value applies to the whole epoch.
+        """
         if self._trainer.accumulate_grad_batches == self._last():
             return False
         self.by_epoch[epoch] = self._trainer.accumulate_grad_batches

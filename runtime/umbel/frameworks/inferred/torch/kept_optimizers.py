@@ -48,8 +48,10 @@ _records: WeakKeyDictionary[Optimizer, OptimizerRecord] = WeakKeyDictionary()
 class OptimizerRecord:
     """The facts about one optimizer that all silos in a process share.
 
-    ``initial`` is its state before any round. ``holds`` is a digest of its present state, or None if that is unknown.
-    ``schedulers`` are the ids of the schedulers that are stored with it.
+    Attributes:
+        initial: The optimizer's state before any round.
+        schedulers: The ids of the schedulers that are stored with it.
+        holds: A digest of its current state, or None if that is unknown.
     """
 
     def __init__(self, initial: bytes, schedulers: set[int], wrappers: Wrappers) -> None:
@@ -174,9 +176,11 @@ class KeptOptimizers:
 
     @contextlib.contextmanager
     def carried(self, state: dict[str, Any], ctx: Context, rehearse: Rehearse, shared: bool) -> Iterator[None]:
-        """Gives the optimizers their part of the silo's ``state`` for one training, and stores the result there.
+        """Restores the optimizers from the silo's ``state`` before one training, and saves them there afterwards.
 
-        ``rehearse`` runs `train` without effect. ``shared``: numbered clients take turns with the module.
+        Args:
+            rehearse: Runs ``train`` without lasting effects.
+            shared: Whether numbered clients take turns with the module.
         """
         if self._lost_steps and ctx.state_dir is None:
             raise Unsupported(NO_FOLDER)
@@ -231,8 +235,11 @@ class KeptOptimizers:
 
     @contextlib.contextmanager
     def evaluating(self, ctx: Context, counts: bool) -> Iterator[None]:
-        """Gives the schedulers this silo's state for one call of `evaluate`, and takes the call's steps back.
-        ``counts``: the next training is to begin with these steps."""
+        """Gives the schedulers this silo's state for one call of ``evaluate``, and then undoes the call's steps.
+
+        Args:
+            counts: Whether the next training should begin with these scheduler steps.
+        """
         before = {}
         for name, kept in self._named(ctx).items():
             saved = ctx.state.get(PREFIX + name)

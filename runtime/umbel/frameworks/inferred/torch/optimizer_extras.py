@@ -111,10 +111,14 @@ def accumulated_gradients(
     state: dict[str, Any],
     ctx: Context,
 ) -> Iterator[None]:
-    """Applies to one call of `train`. It finds the gradients that the last call has computed after an optimizer's last
-    step, as it would in a plain script. Those of a call that the deadline has cut are dropped.
+    """Carries unapplied gradients from one call of ``train`` to the next, as a plain script would.
 
-    ``optimizers`` were made before the first training. ``later`` are those that `train` is known to keep.
+    These are the gradients computed after an optimizer's last step. They are dropped if the deadline cut the call
+    short.
+
+    Args:
+        optimizers: The optimizers created before the first training.
+        later: The optimizers that ``train`` is known to keep.
     """
     if GRADIENTS in state:
         owners = dict(enumerate(map(saving.held, optimizers))) | {IN_MODULE: list(module.parameters())}

@@ -65,9 +65,14 @@ _owners: weakref.WeakKeyDictionary[Optimizer, tuple[object, str]] = weakref.Weak
 
 @dataclass
 class Survivor:
-    """An optimizer or a scheduler that has outlived a call of `train`. The reference is weak, so that Umbel sees when
-    the script drops it. ``holds``: the digest of the state that it has, if that is known. ``position``: a scheduler's
-    ``last_epoch`` when Umbel last looked. ``reused``: it has lasted through a later training."""
+    """An optimizer or a scheduler that has outlived a call of ``train``.
+
+    Attributes:
+        reference: A weak reference, so that Umbel sees when the script drops the object.
+        holds: The digest of its current state, if known.
+        position: A scheduler's ``last_epoch`` when Umbel last checked.
+        reused: Whether it has lasted through a later training.
+    """
 
     reference: weakref.ref[Any]
     holds: bytes | None = None
@@ -136,10 +141,12 @@ class OptimizersMadeInTrain:
         self._scheduled = 0
 
     def make_again(self, state: dict[str, Any], rehearse: Rehearse, shared: bool) -> bool:
-        """Lets `train` make the objects that this process lacks. Returns whether it was called.
+        """Lets ``train`` recreate the objects that this process lacks. Returns whether ``train`` was called.
 
-        ``rehearse`` gets the round in which they were stored, or 0, and a context in which to call `train`.
-        ``shared``: numbered clients take turns with the module, whose attributes are put back for each of them.
+        Args:
+            rehearse: Receives the round in which the objects were stored, or 0, and a context in which to call
+                ``train``.
+            shared: Whether numbered clients take turns with the module, whose attributes are reset for each client.
         """
         alive = self._alive()
         wanted = {name for name in state if name.startswith(PREFIX)} | self._survivors.keys()

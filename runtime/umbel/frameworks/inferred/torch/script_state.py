@@ -91,10 +91,12 @@ class ScriptVariables:
 
 
 class ScriptState:
-    """All that is carried for one module, except for its optimizers.
+    """All state of one module that carries over between rounds, except for its optimizers.
 
-    ``numbered``: the module is that of numbered clients. There may be millions, so they store only what is declared.
-    ``has_keep``: the adapter takes that argument.
+    Args:
+        numbered: Whether the module belongs to numbered clients. There may be millions, so they store only declared
+            values.
+        has_keep: Whether the adapter takes a ``keep`` argument.
     """
 
     def __init__(self, module: torch.nn.Module, variables: ScriptVariables, numbered: bool, has_keep: bool) -> None:

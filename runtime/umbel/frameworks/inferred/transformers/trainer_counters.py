@@ -46,11 +46,14 @@ class StateView:
 
 @contextlib.contextmanager
 def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[Callable[[bool], Any]]:
-    """Applies to one round's training. ``knows_round``: the script gets the context, and may already add the earlier
-    rounds. Then its counters stay, and it gets a notice if it reads one.
+    """Makes the trainer's step and epoch counters cover the whole job during one round's training.
 
     Yields a context manager that shows the same counters to other code. With ``at_start``, the step and the epoch are
     0, as they are when a plain script begins to train.
+
+    Args:
+        knows_round: Whether the script receives the context, and so may already account for earlier rounds. If so, its
+            counters stay unchanged, and it gets a notice if it reads one.
     """
     original = trainer.training_step
     replaced = "training_step" in vars(trainer)

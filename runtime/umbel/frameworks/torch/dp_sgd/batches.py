@@ -31,8 +31,11 @@ class DrawnBatch:
 
 
 class LoaderProxy:
-    """A base class with the attributes of the script's DataLoader; subclasses make the batches. ``rate``: each
-    example's chance to be in a batch."""
+    """A base class with the attributes of the script's DataLoader. Subclasses create the batches.
+
+    Attributes:
+        rate: The probability that an example is in a batch.
+    """
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader

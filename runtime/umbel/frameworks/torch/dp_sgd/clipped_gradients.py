@@ -53,9 +53,10 @@ def _max_full_gradients(module: nn.Module) -> int:
 
 
 class ClippedGradients:
-    """The clipped gradients of a module's trained ``parameters``. A unit's gradient is the mean over its examples.
+    """The clipped gradients of a module's trained parameters. A unit's gradient is the mean over its examples.
 
-    ``vectorized``: whether vmap is used; it becomes False when that fails.
+    Attributes:
+        vectorized: Whether vmap is used. Becomes False when vmap fails.
     """
 
     def __init__(

@@ -27,7 +27,8 @@ from umbel.sdk.reported_metrics import Remark
 class DeclaredTraining:
     """The batches and steps of one round. In a job without DP-SGD they are the same, without clipping and noise.
 
-    ``length``: the epochs of the round, and the steps that replace them.
+    Args:
+        length: The round's (epochs, steps). A step count overrides the epochs.
     """
 
     def __init__(

@@ -27,8 +27,13 @@ EMBEDDING_ARGUMENTS = ("input", "weight", "padding_idx", "max_norm", "norm_type"
 
 @dataclass(frozen=True, eq=False)
 class LayerCall:
-    """One use of a weight by one example. ``output``: zeros like its result. ``padding``: an embedding's row that is
-    not trained. ``transposed``: the weight has a row for each input, as in `torch.addmm` and so in GPT-2's Conv1D."""
+    """One use of a weight by one example.
+
+    Attributes:
+        padding: The index of an embedding's untrained row.
+        output: Zeros with the shape of the layer's output.
+        transposed: Whether the weight has a row for each input, as in ``torch.addmm`` and so in GPT-2's Conv1D.
+    """
 
     weight: Tensor
     is_embedding: bool
@@ -43,10 +48,11 @@ class LayerCall:
 
 
 class LayerRecorder(TorchFunctionMode):  # type: ignore[misc]
-    """Within it, linear layers and embeddings give no gradient to these ``weights``, and their inputs are recorded.
+    """A mode in which linear layers and embeddings record their inputs, and give no gradient to ``weights``.
 
-    ``output_zeros``: one tensor for each call, which is added to its output. That changes no value, but the gradient
-    of the zeros is the gradient at that output. It is None in the trial run, which finds their shapes.
+    Args:
+        output_zeros: One zero tensor per call, which is added to the call's output. That changes no value, but the
+            gradient of the zeros is the gradient at that output. None in the trial run that finds their shapes.
     """
 
     def __init__(self, weights: Collection[Tensor], output_zeros: Sequence[Tensor] | None = None) -> None:
@@ -81,8 +87,12 @@ class LayerRecorder(TorchFunctionMode):  # type: ignore[misc]
 
 @dataclass(frozen=True)
 class GhostPlan:
-    """Which layers get ghost clipping, for examples of one shape. ``calls``: those whose weights get factors.
-    ``activations``: about how many values of one example exist between the forward and the backward pass."""
+    """Which layers get ghost clipping, for examples of one shape.
+
+    Attributes:
+        calls: The layer calls whose weights get factors.
+        activations: Roughly how many values one example keeps between the forward and the backward pass.
+    """
 
     calls: Sequence[LayerCall] = ()
     activations: int = 0
@@ -137,7 +147,11 @@ class Factors:
 
     @classmethod
     def of(cls, uses: Sequence[tuple[LayerCall, Tensor, Tensor]]) -> Factors:
-        """``uses``: each call of the weight, with the examples' inputs and their gradients at the output."""
+        """Builds one weight's factors from all of its uses.
+
+        Args:
+            uses: Each layer call, with the examples' inputs and output gradients.
+        """
         inputs = []
         output_gradients = []
         for call, layer_input, gradient in uses:

@@ -19,10 +19,12 @@ from umbel.frameworks.common.dp_sgd_refusals import refusal
 
 
 class ModuleGuard:
-    """A check that only an optimizer's step changes the module's trained parameters, and nothing its buffers.
+    """Checks that only optimizer steps change the module's trained parameters, and that nothing changes its buffers.
 
-    It keeps a copy of them, since a change through ``.data`` leaves no other trace. ``sent``: parameters that are
-    checked even if they are frozen now, because they leave the silo.
+    It keeps a copy of both, since a change through ``.data`` leaves no other trace.
+
+    Args:
+        sent: Parameters that leave the silo, and so are checked even if they are frozen now.
     """
 
     def __init__(self, module: nn.Module, sent: Set[Tensor] = frozenset()) -> None:

@@ -37,7 +37,11 @@ ROWS_AT_ONCE = 32  # about as many gradients as the `Probe` holds anyway
 
 @dataclass
 class RowGradients:
-    """The gradients of some rows of a batch. ``by_example``: those of each parameter, with a row for each of them."""
+    """The gradients of some rows of a batch.
+
+    Attributes:
+        by_example: Maps each parameter to its gradients, with one row per example.
+    """
 
     rows: range
     by_example: dict[Tensor, Tensor] = field(default_factory=dict)
@@ -92,9 +96,12 @@ class BackwardPass:
 class PerExampleHooks:
     """A set of hooks that compute the gradient of each example.
 
-    While `attached`, it calls ``on_backward`` at the end of each `backward` through the module. Raises Unsupported.
+    Args:
+        on_backward: Called at the end of each ``backward`` through the module, while the hooks are ``attached``.
+        exact: Whether the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
 
-    ``exact``: the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
+    Raises:
+        Unsupported: Per-example gradients cannot be computed for this module.
     """
 
     def __init__(
@@ -228,7 +235,8 @@ def _grad_sampler(layer: nn.Module) -> Any:
 def _unpack_time_step(rows: Tensor, order: Tensor) -> Tensor:
     """Returns one time step of a packed sequence in the batch's order, with zeros for the examples that have ended.
 
-    ``order``: the examples from the longest to the shortest. With [2, 0, 1], the rows [a, b] become [b, 0, a].
+    Args:
+        order: The example indices from longest to shortest. With [2, 0, 1], the rows [a, b] become [b, 0, a].
     """
     return rows.new_zeros(len(order), *rows.shape[1:]).index_copy_(0, order[: len(rows)].to(rows.device), rows)
 

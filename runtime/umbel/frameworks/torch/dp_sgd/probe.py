@@ -30,7 +30,7 @@ COLUMNS = 1 << 16  # of the gradients that are compared at a time
 
 @dataclass
 class _WholeBatch(RowGradients):
-    """The gradients of a whole batch. ``squared_output_norms``: as in `BackwardPass`."""
+    """The gradients of a whole batch, with the squared output norms that ``BackwardPass`` describes."""
 
     squared_output_norms: list[Tensor] = field(default_factory=list)
 

@@ -33,8 +33,11 @@ HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accounta
 
 
 class RoundNoise:
-    """The noise of one round, for exactly the steps that were planned. ``length``: the epochs of the round, and the
-    steps that replace them."""
+    """The noise of one round, for exactly the steps that were planned.
+
+    Args:
+        length: The round's (epochs, steps). A step count overrides the epochs.
+    """
 
     def __init__(
         self,
@@ -89,8 +92,11 @@ class RoundNoise:
 
 
 class PrivateTraining:
-    """One round of a script's own loop. ``is_mean``: whether its loss is a mean over the examples, or else their sum.
-    Each batch is one step, whether or not the optimizer takes one."""
+    """One round of DP-SGD in a script's own loop. Each batch counts as a step, whether or not the optimizer takes one.
+
+    Args:
+        is_mean: Whether the script's loss is the mean over the examples, rather than their sum.
+    """
 
     def __init__(
         self, ctx: Context, dp_sgd: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool

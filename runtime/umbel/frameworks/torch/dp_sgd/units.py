@@ -39,17 +39,26 @@ class ExampleStack:
 
 @dataclass(frozen=True, slots=True)
 class UnitGroup:
-    """A microbatch of whole units. ``sizes``: each unit's number of examples, which follow one another."""
+    """A microbatch of whole privacy units.
+
+    Attributes:
+        sizes: Each unit's example count. A unit's examples are consecutive.
+    """
 
     sizes: list[int]
     stacks: list[ExampleStack]
 
 
 class UnitBatches:
-    """A loader of Poisson batches: each unit is in each batch by chance, independently of all else.
+    """A loader of Poisson batches, which samples each unit independently for each batch.
 
-    A batch is an iterator of microbatches with at most ``microbatch_size(first unit)`` units, which limits the memory
-    of a step. It has to be read to its end. ``rate``: a unit's chance to be in a batch.
+    A batch is an iterator of microbatches, and has to be read to its end.
+
+    Args:
+        microbatch_size: Given the first unit, returns the maximum units per microbatch, which limits a step's memory.
+
+    Attributes:
+        rate: The probability that a unit is in a batch.
     """
 
     sampler = "Poisson"  # a round need not resume where the previous one stopped

@@ -248,7 +248,11 @@ def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> 
 
 
 def _numeric_metrics(metrics: Any, pooled: bool) -> dict[str, float]:
-    """Returns the metrics that are numbers. ``pooled``: also those like the AUC, which have no meaningful mean."""
+    """Returns the metrics that are numbers.
+
+    Args:
+        pooled: Whether to include pooled metrics such as the AUC, which have no meaningful mean.
+    """
     numbers = {}
     for name, value in metrics.items() if isinstance(metrics, Mapping) else [("result", metrics)]:
         with contextlib.suppress(NotANumber):
