@@ -9,20 +9,38 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.trees.model import BoostingSetup, Integers, digest_after
-from umbel.analytics.trees.objective import SCORE_BINS, Objective, chunks, score_counts
+from umbel.analytics.trees.objective import SCORE_BINS, Floats, Objective, chunks, score_counts
 from umbel.analytics.trees.rows import TreeRows
 
 Rows = NDArray[np.intp]
-# One complex addition sums gradient, hessian and count: the count takes the low bits of the imaginary part. With fewer
-# rows than COUNTS at a time, both parts stay integers below 2^53.
-COUNTS = 1 << 15
+Packed = NDArray[np.complex128]
+# A packed sum covers at most CHUNK rows. That is fewer than COUNT_RADIX, so the row count never carries into the
+# hessian, and both parts of the complex number stay integers below 2^53, which float64 holds exactly.
+COUNT_RADIX = 1 << 15
 CHUNK = 1 << 14
+
+
+def _pack_derivatives(gradients: Floats, hessians: Floats, *, out: Packed) -> None:
+    """Packs each row's gradient, hessian and a count of 1 into a complex number, so that one addition sums all three.
+
+    The real part is the gradient, and the imaginary part is ``hessian * COUNT_RADIX + count``. Gradients and hessians
+    are whole numbers.
+    """
+    out.real = gradients
+    out.imag = hessians * COUNT_RADIX + 1
+
+
+def _unpack_sums(packed: Packed) -> tuple[Integers, Integers, Integers]:
+    """Splits sums of packed derivatives into gradient sums, hessian sums and row counts."""
+    hessians, counts = np.divmod(packed.imag.astype(np.int64), COUNT_RADIX)
+    return packed.real.astype(np.int64), hessians, counts
 
 
 class Learner:
     """A silo's binned rows, with their margins under the trees so far.
 
-    ``digests`` identify the model after each boosting round, beginning with the setup alone.
+    Attributes:
+        digests: The model's digest after each boosting round, beginning with the setup alone.
     """
 
     def __init__(self, sample: TreeRows, setup: BoostingSetup) -> None:
@@ -50,9 +68,7 @@ class Learner:
         for sums, node in zip(histograms, nodes, strict=True):
             rows = leaves[node][self._training[leaves[node]]]
             for part in chunks(len(rows), CHUNK):
-                packed = self._packed_sums(rows[part], starts)
-                sums[0] += packed.real.astype(np.int64)
-                sums[1:] += np.divmod(packed.imag.astype(np.int64), COUNTS)
+                sums += _unpack_sums(self._packed_sums(rows[part], starts))
         return histograms
 
     def add(self, trees: Sequence[Mapping[str, NDArray[Any]]]) -> None:
@@ -75,7 +91,8 @@ class Learner:
                 counts[group] += score_counts(margins, target) if is_binary else 0
         return {"loss": loss, "margins": counts}
 
-    def _packed_sums(self, rows: Rows, starts: Sequence[int]) -> NDArray[np.complex128]:
+    def _packed_sums(self, rows: Rows, starts: Sequence[int]) -> Packed:
+        """Sums the rows' packed derivatives per bin. Each feature's bins begin at its index in ``starts``."""
         packed = np.zeros(starts[-1], np.complex128)
         derivatives = self._derivatives[rows]
         for start, bins in zip(starts, self._bins.take(rows, axis=0).T, strict=False):
@@ -87,8 +104,7 @@ class Learner:
             return
         for part in chunks(len(self._target)):
             gradients, hessians = self._objective.derivatives(self._margins[:, part], self._target[part], output)
-            self._derivatives.real[part] = gradients
-            self._derivatives.imag[part] = hessians * COUNTS + 1
+            _pack_derivatives(gradients, hessians, out=self._derivatives[part])
         self._derivatives_of = (self.digests[-1], output)
 
     def _leaves_of(self, splits: Integers) -> dict[int, Rows]:
