@@ -45,7 +45,9 @@ def run_plugin(plugin: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[st
             stderr=None if interactive else subprocess.PIPE,
         ) as process:
             try:
-                output, prompts = process.communicate(timeout=PROMPT_SECONDS) if interactive else _relay(process)
+                output, prompts = (
+                    process.communicate(timeout=PROMPT_SECONDS) if interactive else _relay_prompts(process)
+                )
             finally:
                 process.kill()
     except subprocess.TimeoutExpired:
@@ -63,7 +65,7 @@ def run_plugin(plugin: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[st
     return credentials
 
 
-def _relay(process: subprocess.Popen[bytes]) -> tuple[bytes, bytes]:
+def _relay_prompts(process: subprocess.Popen[bytes]) -> tuple[bytes, bytes]:
     """Returns the plugin's standard output and error. While it runs, the latter goes to `sys.stderr`, which a notebook
     shows too. Raises TimeoutExpired."""
     began = time.monotonic()
@@ -73,15 +75,15 @@ def _relay(process: subprocess.Popen[bytes]) -> tuple[bytes, bytes]:
             output, prompts = process.communicate(timeout=RELAY_SECONDS)
         except subprocess.TimeoutExpired as running:
             prompts = running.stderr or b""  # all that it has written so far
-            _show(prompts[relayed:])
+            _show_prompt(prompts[relayed:])
             relayed = max(relayed, len(prompts))
             if time.monotonic() > began + (PROMPT_SECONDS if relayed else EXEC_SECONDS):
                 raise
         else:
             if not process.returncode:  # a failure's last words are in the error
-                _show(prompts[relayed:])
+                _show_prompt(prompts[relayed:])
             return output, prompts
 
 
-def _show(prompt: bytes) -> None:
+def _show_prompt(prompt: bytes) -> None:
     print(prompt.decode(errors="replace"), end="", file=sys.stderr, flush=True)

@@ -20,7 +20,7 @@ STATUS = 3
 
 async def read(kube: Kube, namespace: str, pod: str, container: str, command: list[str]) -> AsyncIterator[bytes]:
     """Yields the blocks of the command's standard output. Raises ApiError, also if the command fails."""
-    said = b""
+    error_output = b""
     try:
         async with kube.command(pod, container, namespace, command) as socket:
             async for message in socket:
@@ -31,12 +31,12 @@ async def read(kube: Kube, namespace: str, pod: str, container: str, command: li
                 if channel == STDOUT and block:
                     yield block
                 elif channel == STDERR:
-                    said = (said + block)[:500]
+                    error_output = (error_output + block)[:500]
                 elif channel == STATUS:
                     status = json.loads(block)
                     if status.get("status") != "Success":
-                        words = said.decode(errors="replace").strip() or status.get("message", "")
-                        raise ApiError(status=500, reason="CommandFailed", message=words)
+                        error_message = error_output.decode(errors="replace").strip() or status.get("message", "")
+                        raise ApiError(status=500, reason="CommandFailed", message=error_message)
                     return
     except aiohttp.WSServerHandshakeError as error:
         raise ApiError(error.status, "Refused", f"exec into pod {pod}: {error.message}") from None

@@ -117,16 +117,16 @@ class Kube:
 
         def read() -> Access:
             nonlocal used
-            found = read_kubeconfig(listed, used.context if used else context)
-            if used is None or found.server == used.server:
-                used = found
+            access = read_kubeconfig(listed, used.context if used else context)
+            if used is None or access.server == used.server:
+                used = access
             else:
-                logs.warning(f"the kubeconfig now leads to {found.server}; this command goes on with {used.server}")
+                logs.warning(f"the kubeconfig now leads to {access.server}; this command goes on with {used.server}")
             return used
 
-        made = cls(read, lambda: tuple(map(stamp, listed)))
-        _ = made.access  # reads the files
-        return made
+        kube = cls(read, lambda: tuple(map(stamp, listed)))
+        _ = kube.access  # reads the files
+        return kube
 
     @classmethod
     def in_cluster(cls) -> Kube:
@@ -135,9 +135,9 @@ class Kube:
         Raises:
             AccessError: This process is not in a pod.
         """
-        made = cls(pod_account, lambda: stamp(POD_ACCOUNT / "token"))
-        _ = made.access  # reads the account
-        return made
+        kube = cls(pod_account, lambda: stamp(POD_ACCOUNT / "token"))
+        _ = kube.access  # reads the account
+        return kube
 
     @classmethod
     def given_or_in_cluster(cls, kubeconfig: Path | None, context: str | None) -> Kube:
@@ -188,9 +188,11 @@ class Kube:
             ApiError: With status 409 if the object already exists.
         """
         path = kind_of(obj).path(obj["metadata"].get("namespace"))
-        found = dict(await self.request("POST", path, body=obj, params={"fieldManager": manager} if manager else None))
-        found["metadata"].pop("managedFields", None)
-        return found
+        created = dict(
+            await self.request("POST", path, body=obj, params={"fieldManager": manager} if manager else None)
+        )
+        created["metadata"].pop("managedFields", None)
+        return created
 
     async def apply(self, obj: Object, *, manager: str, force: bool = True) -> Object:
         """Performs a server-side apply, and returns the resulting object.
@@ -258,7 +260,7 @@ class Kube:
             name: Watches only objects of this name, which needs permissions for that name only.
             metadata_only: Asks the server to send only each object's metadata.
         """
-        chosen = _selectors(selector, name)
+        selectors = _selectors(selector, name)
         known: dict[tuple[str, str], Object] = {}
         accept, accept_list = (METADATA.format(""), METADATA.format("List")) if metadata_only else (JSON, JSON)
         pauses = Backoff(*PAUSE_SECONDS)
@@ -266,19 +268,19 @@ class Kube:
         while True:
             since = time.monotonic()
             try:
-                found: set[tuple[str, str]] = set()
+                listed_keys: set[tuple[str, str]] = set()
                 version = ""
-                async for items, newest in self._pages(kind, namespace, chosen, accept_list):
+                async for items, newest in self._pages(kind, namespace, selectors, accept_list):
                     version = newest
                     for item in items:
-                        found.add(_key(item))
+                        listed_keys.add(_key(item))
                         known[_key(item)] = {"metadata": _identity(item), "kind": kind.kind}
                         yield "LISTED", item
-                for key in known.keys() - found:
+                for key in known.keys() - listed_keys:
                     yield "DELETED", known.pop(key)
                 yield "SYNCED", {}
                 while True:
-                    async for change, item in self._changes(kind, namespace, chosen, version, accept):
+                    async for change, item in self._changes(kind, namespace, selectors, version, accept):
                         pauses.reset()  # an answered list does not mean that the watch works
                         refused = 0
                         version = item["metadata"]["resourceVersion"]
@@ -386,9 +388,9 @@ class Kube:
         metadata = obj["metadata"]
         path = kind_of(obj).path(metadata.get("namespace"), metadata["name"]) + subresource
         params = {"fieldManager": manager, "force": str(force).lower()}
-        found = dict(await self.request("PATCH", path, body=obj, params=params, content_type=APPLY))
-        found["metadata"].pop("managedFields", None)  # about half of the object, and not used
-        return found
+        applied = dict(await self.request("PATCH", path, body=obj, params=params, content_type=APPLY))
+        applied["metadata"].pop("managedFields", None)  # about half of the object, and not used
+        return applied
 
     async def _pages(
         self, kind: Kind, namespace: str | None, chosen: Mapping[str, str], accept: str = JSON
@@ -421,7 +423,7 @@ class Kube:
                 if response.status >= 400:
                     raise error_of(response, await response.text())
                 self.refused_watches.discard(kind.path(namespace))
-                async for line in _lines(response):
+                async for line in _read_lines(response):
                     event = json.loads(line)
                     if event["type"] == "ERROR":
                         status = event["object"]
@@ -436,7 +438,7 @@ def _selectors(labels: str, name: str = "") -> dict[str, str]:
     return {"labelSelector": labels, **by_name} if labels else by_name
 
 
-async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+async def _read_lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     """Yields lines of any length, because an object may be longer than aiohttp's limit for a line."""
     rest = b""
     async for block in response.content.iter_any():

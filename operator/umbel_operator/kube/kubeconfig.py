@@ -103,16 +103,16 @@ def pod_account(folder: Path = POD_ACCOUNT) -> Access:
     from kubernetes.aio.config.config_exception import ConfigException
     from kubernetes.aio.config.incluster_config import InClusterConfigLoader
 
-    found = Configuration()
+    configuration = Configuration()
     try:
-        InClusterConfigLoader(str(folder / "token"), str(folder / "ca.crt")).load_and_set(found)
+        InClusterConfigLoader(str(folder / "token"), str(folder / "ca.crt")).load_and_set(configuration)
     except ConfigException:
         remedy = "give --context or --kubeconfig"
         raise AccessError(f"no service account: not in a pod, or without a token; {remedy}") from None
     return Access(
-        server=found.host,
+        server=configuration.host,
         authorities=(folder / "ca.crt").read_text(),
-        token=found.api_key["BearerToken"].removeprefix("bearer ").strip(),
+        token=configuration.api_key["BearerToken"].removeprefix("bearer ").strip(),
         namespace=(folder / "namespace").read_text().strip(),
     )
 
@@ -131,44 +131,46 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
         from kubernetes.aio.config.config_exception import ConfigException
 
     listed = (paths,) if isinstance(paths, Path) else paths
-    told = ", ".join(map(str, listed))
+    file_names = ", ".join(map(str, listed))
     try:
-        config = _merged(listed)
+        config = _merge_files(listed)
         context = context or config.current
         if config.contexts and context not in config.contexts:
             missing = f"context {context!r}" if context else "current context"
-            raise AccessError(f"{told}: has no {missing}; choose one of {', '.join(config.contexts)}")
+            raise AccessError(f"{file_names}: has no {missing}; choose one of {', '.join(config.contexts)}")
         chosen = config.named("contexts", context)
         cluster = config.named("clusters", chosen["cluster"])
         user = config.named("users", chosen["user"])
         if foreign:
-            reaching = next((key for key in REACHING if {**cluster, **user}.get(key)), None)
-            if reaching:
-                words = "must not run programs or refer to files; ask the hub's administrator for a self-contained one"
-                raise AccessError(f"{told}: {reaching}: the hub's kubeconfig {words}")
+            forbidden_key = next((key for key in REACHING if {**cluster, **user}.get(key)), None)
+            if forbidden_key:
+                rule = "must not run programs or refer to files; ask the hub's administrator for a self-contained one"
+                raise AccessError(f"{file_names}: {forbidden_key}: the hub's kubeconfig {rule}")
         server = cluster["server"].rstrip("/")
         return Access(
             server=server,
-            authorities=_data(cluster, "certificate-authority"),
+            authorities=_read_pem(cluster, "certificate-authority"),
             insecure=bool(cluster.get("insecure-skip-tls-verify")),
             namespace=chosen.get("namespace") or "default",
             server_name=cluster.get("tls-server-name"),
-            proxy=_proxy(server, cluster.get("proxy-url")),
+            proxy=_choose_proxy(server, cluster.get("proxy-url")),
             context=context,
             impersonation=_impersonation_headers(user),
             **_credentials(user, cluster),
         )
     except (PluginError, _UnusableUser) as error:
-        raise AccessError(f"{told}: {error}") from None
+        raise AccessError(f"{file_names}: {error}") from None
     except FileNotFoundError as error:
         otherwise = "" if isinstance(paths, Path) else ", or set KUBECONFIG"  # a named file overrides the variable
         raise AccessError(f"{error.filename}: no such file; name a kubeconfig{otherwise}") from None
     except OSError as error:
-        raise AccessError(f"{told}: cannot be read ({error.strerror}); name a kubeconfig") from None
+        raise AccessError(f"{file_names}: cannot be read ({error.strerror}); name a kubeconfig") from None
     except JobError as error:
         raise AccessError(str(error)) from None
     except (KeyError, TypeError, ValueError, AttributeError, ConfigException) as error:
-        raise AccessError(f"{told}: is not a kubeconfig ({type(error).__name__}: {error}); name a kubeconfig") from None
+        raise AccessError(
+            f"{file_names}: is not a kubeconfig ({type(error).__name__}: {error}); name a kubeconfig"
+        ) from None
 
 
 class _Config:
@@ -180,16 +182,16 @@ class _Config:
 
     def add(self, path: Path) -> None:
         # A kubeconfig with many clusters may be larger than `document.read` allows.
-        said = document.parse(str(path), read_text(path), yaml.SafeLoader)
-        self.current = self.current or said.get("current-context") or ""
+        parsed = document.parse(str(path), read_text(path), yaml.SafeLoader)
+        self.current = self.current or parsed.get("current-context") or ""
         for group in ("clusters", "users", "contexts"):
-            for entry in said.get(group) or ():
-                found = dict(entry[group[:-1]] or {})
-                files = {name: str(path.parent / found[name]) for name in FILES if found.get(name)}
-                command = (found.get("exec") or {}).get("command") or ""
+            for entry in parsed.get(group) or ():
+                fields = dict(entry[group[:-1]] or {})
+                files = {name: str(path.parent / fields[name]) for name in FILES if fields.get(name)}
+                command = (fields.get("exec") or {}).get("command") or ""
                 if os.sep in command and (path.parent / command).exists():  # kubectl looks beside the kubeconfig
-                    found["exec"] = {**found["exec"], "command": str(path.absolute().parent / command)}
-                self._entries.setdefault((group, entry["name"]), {**found, **files})
+                    fields["exec"] = {**fields["exec"], "command": str(path.absolute().parent / command)}
+                self._entries.setdefault((group, entry["name"]), {**fields, **files})
 
     @property
     def contexts(self) -> list[str]:
@@ -202,14 +204,14 @@ class _Config:
             raise ValueError(f"it has no {group[:-1]} {name!r}") from None
 
 
-def _merged(paths: Iterable[Path]) -> _Config:
+def _merge_files(paths: Iterable[Path]) -> _Config:
     config = _Config()
     for path in paths:
         config.add(path)
     return config
 
 
-def _proxy(server: str, named: str | None) -> str | None:
+def _choose_proxy(server: str, named: str | None) -> str | None:
     """Returns the kubeconfig's ``proxy-url`` if set, and otherwise the environment's proxy for this server.
 
     Raises:
@@ -230,7 +232,7 @@ def usual_proxy(server: str) -> str | None:
         raise AccessError(str(error)) from None
 
 
-def _data(entry: Mapping[str, Any], name: str) -> str | None:
+def _read_pem(entry: Mapping[str, Any], name: str) -> str | None:
     """Returns the PEM that the entry holds, or whose file it names."""
     from kubernetes.aio.config.kube_config import FileOrData
 
@@ -241,8 +243,8 @@ def _data(entry: Mapping[str, Any], name: str) -> str | None:
 def _credentials(user: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[str, str | None]:
     """Returns token and certificate by their names in `Access`. As for kubectl, written ones come before a plugin."""
     token = Path(user["tokenFile"]).read_text().strip() if user.get("tokenFile") else str(user.get("token") or "")
-    certificate = _data(user, "client-certificate")
-    key = _data(user, "client-key")
+    certificate = _read_pem(user, "client-certificate")
+    key = _read_pem(user, "client-key")
     if token or (certificate and key):
         return {"token": token or None, "certificate": certificate, "key": key}
     if user.get("exec"):
@@ -271,7 +273,7 @@ def _describe_cluster(cluster: Mapping[str, Any]) -> dict[str, Any]:
         name: cluster.get(name) for name in ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
     }
     fields["certificate-authority-data"] = base64.b64encode(
-        (_data(cluster, "certificate-authority") or "").encode()
+        (_read_pem(cluster, "certificate-authority") or "").encode()
     ).decode()
     fields["config"] = extensions.get("client.authentication.k8s.io/exec")
     return {name: value for name, value in fields.items() if value}

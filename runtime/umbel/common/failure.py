@@ -128,7 +128,7 @@ def exception_text(error: BaseException, client: str = "") -> str:
                 return bounded(known)  # it stands for one in a script's process
         if not isinstance(each, UmbelError):
             break
-    package = _location(client)
+    package = _client_code_paths(client)
     lines = [(frame.filename, frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]
     if isinstance(error, SyntaxError) and (error.filename or "").endswith(".py"):  # that file has never run
         lines.append((error.filename or "", error.lineno))
@@ -140,11 +140,14 @@ def exception_text(error: BaseException, client: str = "") -> str:
     return bounded(type(error).__name__ + "".join(places[-1:]))
 
 
-def _location(client: str) -> tuple[str, ...]:
+def _client_code_paths(client: str) -> tuple[str, ...]:
     """Returns the folders of the client's package, or the file of its module."""
     name = client.partition(":")[0].partition(".")[0]
-    found = vars(sys.modules[name]) if name in sys.modules and name != "umbel" else {}
-    return (*(folder + os.sep for folder in found.get("__path__", ())), *filter(None, [found.get("__file__")]))
+    module_globals = vars(sys.modules[name]) if name in sys.modules and name != "umbel" else {}
+    return (
+        *(folder + os.sep for folder in module_globals.get("__path__", ())),
+        *filter(None, [module_globals.get("__file__")]),
+    )
 
 
 def _with_causes(error: BaseException) -> Iterator[BaseException]:

@@ -168,14 +168,14 @@ def warnings(rows: Iterable[SiloRow]) -> list[str]:
     return [
         *mistakes(rows),
         *(describe(cause, group, exception) for (cause, exception), group in failed.items()),
-        *(f"the job ended without {_names(group)}: {why}" for why, group in missed.items()),
+        *(f"the job ended without {_join_names(group)}: {why}" for why, group in missed.items()),
     ]
 
 
 def mistakes(rows: Sequence[SiloRow]) -> list[str]:
     """Returns those of the `warnings` that are known before any client runs."""
     groups = {cause: [row for row in rows if row.reason == reason] for reason, cause in MISTAKES.items()}
-    return [f"{cause.text.format(_names(group))}; {cause.remedy}" for cause, group in groups.items() if group]
+    return [f"{cause.text.format(_join_names(group))}; {cause.remedy}" for cause, group in groups.items() if group]
 
 
 def find_trouble(row: SiloRow) -> Cause | None:
@@ -196,10 +196,10 @@ def describe(cause: Cause, rows: Sequence[SiloRow], exception: str = "") -> str:
     whose = "their" if len(rows) > 1 else "its"
     without = f", and the job ended without {whose} work" if all(row.rounds == NONE for row in rows) else ""
     remedy = cause.afterwards if without and cause.afterwards else cause.remedy
-    return f"{cause.text.format(_names(rows))}{where}{without}; {remedy}"
+    return f"{cause.text.format(_join_names(rows))}{where}{without}; {remedy}"
 
 
-def _names(rows: Sequence[SiloRow]) -> str:
+def _join_names(rows: Sequence[SiloRow]) -> str:
     names = [row.name for row in rows[:MOST_NAMES]]
     if len(rows) > MOST_NAMES:
         names.append(f"{len(rows) - MOST_NAMES} more")

@@ -79,7 +79,11 @@ async def evaluates(scenario: Scenario) -> None:
                 raise ClientFault("it neither sent an evaluation nor declined")
             if message.decline.phase != pb.EVALUATE:
                 raise ClientFault("the phase in Decline is not EVALUATE")
-        elif (of := report.result()).num_examples < 1 or (of.epoch, of.round, of.attempt) != (1, 1, 1):
+        elif (evaluation := report.result()).num_examples < 1 or (
+            evaluation.epoch,
+            evaluation.round,
+            evaluation.attempt,
+        ) != (1, 1, 1):
             raise ClientFault("num_examples of the evaluation is below 1, or its token is not that of the task")
     finally:
         declined.cancel()

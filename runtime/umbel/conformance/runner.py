@@ -101,7 +101,7 @@ async def run(
 
     async def in_turn(name: str) -> Result:
         async with turns:
-            return await _result(name, subject, model, folder, candidate)
+            return await _run_check(name, subject, model, folder, candidate)
 
     results = [asyncio.create_task(in_turn(name)) for name in CHECKS if not only or name in only]
     try:
@@ -113,10 +113,10 @@ async def run(
         await asyncio.gather(*results, return_exceptions=True)
 
 
-async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, of: Candidate) -> Result:
+async def _run_check(name: str, subject: Subject, model: Broadcast, folder: Path, candidate: Candidate) -> Result:
     check = CHECKS[name]
     try:
-        async with _scenario(subject, model, folder / name, of, check.impostor) as scenario:
+        async with _start_scenario(subject, model, folder / name, candidate, check.impostor) as scenario:
             await check.play(scenario)
     except ClientFault as fault:
         return Result(name, check.promise, f"{fault} (its output: {folder / name / 'output'})")
@@ -124,8 +124,8 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
 
 
 @contextlib.asynccontextmanager
-async def _scenario(
-    subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str
+async def _start_scenario(
+    subject: Subject, model: Broadcast, folder: Path, candidate: Candidate, wrong: str
 ) -> AsyncIterator[Scenario]:
     """Starts a server and the client for one check.
 
@@ -136,26 +136,26 @@ async def _scenario(
     ca = pki.Authority.create(folder / "ca")
     name = pki.server_name(metadata.name, metadata.namespace)
     pool = subject.job.spec.pool
-    own = pki.silo_id(pki.TRUST_DOMAIN, of.silo) if pool is None else pki.pool_id(pki.TRUST_DOMAIN, pool.name)
+    own = pki.silo_id(pki.TRUST_DOMAIN, candidate.silo) if pool is None else pki.pool_id(pki.TRUST_DOMAIN, pool.name)
     ca.issue(folder / "client", own)
     credentials = _server_credentials(folder, ca, metadata.namespace, job=metadata.name, name=name, wrong=wrong)
     server = PlayedServer(UID, model)
     limits = Limits(
         members=1, trust_domain=pki.TRUST_DOMAIN, round_timeout_seconds=subject.job.spec.rounds.timeout_seconds
     )
-    listener = await listeners.listen(of.scheme, server, credentials, limits)
+    listener = await listeners.listen(candidate.scheme, server, credentials, limits)
     (folder / "state").mkdir()
     values = (
-        f"{of.scheme}://{listener.address.rpartition('/')[2]}",
+        f"{candidate.scheme}://{listener.address.rpartition('/')[2]}",
         name,
         folder / "client",
-        of.silo,
+        candidate.silo,
         folder / "state",
     )
-    command = [_filled(word, values) for word in of.command]
+    command = [_fill_placeholders(word, values) for word in candidate.command]
     try:
         async with client_process(command, folder / "output") as process:
-            yield Scenario(subject, server, process, of.patience, folder / "output")
+            yield Scenario(subject, server, process, candidate.patience, folder / "output")
     finally:
         server.close()
         await listener.stop(0)
@@ -173,7 +173,7 @@ def _server_credentials(
     return ca.issue(folder / "server", uri, ["other.umbel.internal" if wrong == "name" else name])
 
 
-def _filled(word: str, values: Sequence[object]) -> str:
+def _fill_placeholders(word: str, values: Sequence[object]) -> str:
     for placeholder, value in zip(PLACEHOLDERS, values, strict=True):
         word = word.replace(placeholder, str(value))
     return word
@@ -186,14 +186,14 @@ async def client_process(command: Sequence[str], output: Path) -> AsyncIterator[
         start = asyncio.create_subprocess_exec(
             *command, stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
         )
-        process = await start_or_undo(start, _end)
+        process = await start_or_undo(start, _stop_process_group)
     try:
         yield process
     finally:
-        await _end(process)
+        await _stop_process_group(process)
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _stop_process_group(process: asyncio.subprocess.Process) -> None:
     """Signals the client's group. Its workers may still run even if the client has ended."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError, PermissionError):  # the latter on macOS, for a group of zombies

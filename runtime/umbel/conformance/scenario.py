@@ -92,9 +92,9 @@ class Scenario:
             raise ClientFault(
                 f"its process ended with exit code {self.process.returncode} before {what}: {self.last_line()}"
             )
-        said = [f"the server refused a request, because {self.server.refused[-1]}"] if self.server.refused else []
-        said.append(f"its last output: {self.last_line()}")
-        raise ClientFault(f"{what} did not come within {limit:g} s; {'; '.join(said)}")
+        details = [f"the server refused a request, because {self.server.refused[-1]}"] if self.server.refused else []
+        details.append(f"its last output: {self.last_line()}")
+        raise ClientFault(f"{what} did not come within {limit:g} s; {'; '.join(details)}")
 
     async def happens(self, awaited: Awaitable[object], seconds: float) -> bool:
         """Whether it happens in this time, and before the client's process ends."""
@@ -122,11 +122,11 @@ class Scenario:
         message = await self.within(awaited, f"{kind} on the session", seconds)
         if message is None:
             raise ClientFault(f"it ended the session instead of sending {kind}")
-        found = message.WhichOneof("kind")
-        if found is None:
+        actual_kind = message.WhichOneof("kind")
+        if actual_kind is None:
             raise ClientFault(f"it sent bytes on the session that are not a ClientMessage with {kind}")
-        if found != kind:
-            raise ClientFault(f"it sent {found} on the session instead of {kind}")
+        if actual_kind != kind:
+            raise ClientFault(f"it sent {actual_kind} on the session instead of {kind}")
         return message
 
     async def news(self, session: PlayedSession, late: int = 0) -> pb.ClientMessage | None:
@@ -149,26 +149,26 @@ class Scenario:
     async def join(self, epoch: int = 1) -> PlayedSession:
         """Wait for a session, and let the client join."""
         session = await self.session()
-        of = self._subject
+        subject = self._subject
         hello = (await self.message(session, "hello")).hello
         version = messages.common_version(hello.protocol_versions)
         if version is None:
             raise ClientFault(f"protocol_versions in Hello is {list(hello.protocol_versions)}, without 1")
-        layouts = (of.down, of.up)
+        layouts = (subject.down, subject.up)
         session.send(
             messages.welcome(
                 version,
-                of.job,
+                subject.job,
                 uid=UID,
                 epoch=epoch,
-                config=of.config,
+                config=subject.config,
                 layouts=layouts,
-                scalars=of.strategy.scalars,
+                scalars=subject.strategy.scalars,
                 features=hello.features,
             )
         )
         declared = (await self.message(session, "declare", seconds=600)).declare.num_examples
-        if not 1 <= declared <= of.job.spec.limits.max_examples:
+        if not 1 <= declared <= subject.job.spec.limits.max_examples:
             raise ClientFault(f"num_examples in Declare is {declared}")
         return session
 
@@ -188,18 +188,18 @@ class Scenario:
             seconds: The time until the deadline. By default the deadline is far away.
             mu: Makes it a FedProx task with this parameter.
         """
-        of = self._subject
-        left = seconds or 10 * self.patience
+        subject = self._subject
+        seconds_left = seconds or 10 * self.patience
         action = do.SendTask(
             silo="",
             session=0,
             round=round,
             attempt=1,
             evaluation=evaluation,
-            seconds_left=left,
-            grace_seconds=min(GRACE_SECONDS, left / 2),
+            seconds_left=seconds_left,
+            grace_seconds=min(GRACE_SECONDS, seconds_left / 2),
         )
-        message = messages.task(action, of.job, epoch, of.strategy, self.server.model.digest.hex())
+        message = messages.task(action, subject.job, epoch, subject.strategy, self.server.model.digest.hex())
         if mu is not None:
             message.task.strategy = "FedProx"
             message.task.strategy_parameters["mu"] = mu
@@ -228,24 +228,24 @@ class Scenario:
     def far_model(self, update: ReceivedUpdate) -> NDArray[np.uint8]:
         """Returns a model that is not zero, and from which a client has much to learn: the first one moved against the
         direction of this update."""
-        of = self._subject
-        made = self._subject.model.copy()
-        change = of.up.views(self._decoded(update))
-        for tensor in of.down.tensors:
+        subject = self._subject
+        model = self._subject.model.copy()
+        change = subject.up.views(self._decoded(update))
+        for tensor in subject.down.tensors:
             if tensor.dtype in FLOATS and not tensor.buffer:
-                view: Any = of.down.views(made)[tensor.name]
+                view: Any = subject.down.views(model)[tensor.name]
                 view -= (change[tensor.name].astype(float) * FAR).astype(tensor.dtype)
-        return made
+        return model
 
     def serve(self, model: NDArray[np.uint8]) -> None:
         self.server.model = frames.broadcast(0, model)
 
     def is_near(self, update: ReceivedUpdate, model: NDArray[np.uint8]) -> bool:
         """Whether the update differs from the model by less than half of it."""
-        of = self._subject
-        change = of.up.views(self._decoded(update))
-        received = of.down.views(model)
-        names = [tensor.name for tensor in of.down.tensors if tensor.dtype in FLOATS and not tensor.buffer]
+        subject = self._subject
+        change = subject.up.views(self._decoded(update))
+        received = subject.down.views(model)
+        names = [tensor.name for tensor in subject.down.tensors if tensor.dtype in FLOATS and not tensor.buffer]
         flat = [np.concatenate([np.ravel(of_all[n]).astype(float) for n in names]) for of_all in (change, received)]
         return bool(np.linalg.norm(flat[0] - flat[1]) < np.linalg.norm(flat[1]) / 2)
 
@@ -304,10 +304,10 @@ class Scenario:
         missing = self._subject.strategy.scalars - set(header.scalars)
         if missing:
             raise ClientFault(f"the update has no scalar {sorted(missing)[0]!r}, which the strategy needs")
-        found = examine(self._decoded(update), up, self._subject.job.spec.limits.max_abs)
-        if found.fault is not None:
-            raise ClientFault(f"a value of the update is wrong: {found.fault}")
-        if not found.norm:
+        examined = examine(self._decoded(update), up, self._subject.job.spec.limits.max_abs)
+        if examined.fault is not None:
+            raise ClientFault(f"a value of the update is wrong: {examined.fault}")
+        if not examined.norm:
             raise ClientFault("the update is zero; it has to be the trained model minus the received one")
 
     def _decoded(self, update: ReceivedUpdate) -> NDArray[np.uint8]:

@@ -28,7 +28,7 @@ class BlockResult(NamedTuple):
 
 def encode_update(trained: Values, received: Values, residual: Values, limit: float, encoded: Bytes) -> BlockResult:
     """Encodes trained − received + residual, while that is within ±``limit``, and updates the residual."""
-    kernel = _find("encode_update", trained, received, residual, encoded)
+    kernel = _find_kernel("encode_update", trained, received, residual, encoded)
     if kernel is None or residual.dtype != "bfloat16":
         return BlockResult()
     blocks = _as_blocks(trained), _as_blocks(received), _as_blocks(residual), _as_rows(encoded, len(trained))
@@ -37,20 +37,20 @@ def encode_update(trained: Values, received: Values, residual: Values, limit: fl
 
 def decode(encoded: Bytes, update: Values) -> BlockResult:
     """Decodes into ``update``, which must not overlap ``encoded``."""
-    kernel = _find("decode", update, encoded)
+    kernel = _find_kernel("decode", update, encoded)
     return _run_int4(kernel, _as_rows(encoded, len(update)), _as_blocks(update)) if kernel else BlockResult()
 
 
 def add_difference(encoded: Bytes, weights: Values) -> BlockResult:
     """Adds the decoded values to ``weights``."""
-    kernel = _find("add_difference", weights, encoded)
+    kernel = _find_kernel("add_difference", weights, encoded)
     return _run_int4(kernel, _as_rows(encoded, len(weights)), _as_blocks(weights)) if kernel else BlockResult()
 
 
 def advance_weights(master: Values, weights: Values, encoded: Bytes) -> BlockResult:
     """Encodes master − weights, and adds the decoded values to ``weights``, which stay finite."""
-    kernel = _find("encode_difference", weights, master, encoded)
-    if kernel is None or master.dtype != np.float32 or _find("add_difference", weights) is None:
+    kernel = _find_kernel("encode_difference", weights, master, encoded)
+    if kernel is None or master.dtype != np.float32 or _find_kernel("add_difference", weights) is None:
         return BlockResult()
     done = _run_int4(kernel, _as_blocks(master), _as_blocks(weights), _as_rows(encoded, len(weights)))
     return add_difference(encoded[: done.bytes], weights[: done.values])
@@ -58,7 +58,7 @@ def advance_weights(master: Values, weights: Values, encoded: Bytes) -> BlockRes
 
 def add_to_sum(update: Values, factor: float, offset: float, total: Values, *, overwrite: bool) -> bool:
     """Adds the bit patterns of update · factor + offset to ``total``. Returns whether it has done so."""
-    kernel = _find("add_to_sum", update, total)
+    kernel = _find_kernel("add_to_sum", update, total)
     if kernel is not None:
         kernel(_for_numba(update), factor, offset, total, overwrite)
     return kernel is not None
@@ -66,7 +66,7 @@ def add_to_sum(update: Values, factor: float, offset: float, total: Values, *, o
 
 def read_sum(total: Values, patterns: int, offset: float, out: Values) -> bool:
     """Reads total − patterns as floats, and writes them minus ``offset``. Returns whether it has done so."""
-    kernel = _find("read_sum", out, total)
+    kernel = _find_kernel("read_sum", out, total)
     if kernel is not None:
         kernel(total, patterns, offset, out)
     return kernel is not None
@@ -74,7 +74,7 @@ def read_sum(total: Values, patterns: int, offset: float, out: Values) -> bool:
 
 def step_nesterov(mean: Values, momentum: Values, beta: float, rate: float) -> bool:
     """Updates ``momentum``, and replaces ``mean`` by DiLoCo's step. Returns whether it has done so."""
-    kernel = _find("step_nesterov", mean, momentum)
+    kernel = _find_kernel("step_nesterov", mean, momentum)
     if kernel is not None:
         kernel(mean, momentum, beta, rate)
     return kernel is not None
@@ -82,7 +82,7 @@ def step_nesterov(mean: Values, momentum: Values, beta: float, rate: float) -> b
 
 def move_weights(weights: Values, change: Values) -> bool | None:
     """Adds ``change`` to float32 weights. Returns whether they are finite, or None if it has done nothing."""
-    kernel = _find("move_weights", weights, change)
+    kernel = _find_kernel("move_weights", weights, change)
     if kernel is None or change.dtype != np.float64 or change.shape != weights.shape:  # a user's strategy made it
         return None
     return bool(kernel(weights, change))
@@ -90,11 +90,11 @@ def move_weights(weights: Values, change: Values) -> bool | None:
 
 def round_master(master: Values, weights: Values) -> bool | None:
     """Rounds into bfloat16 weights. Returns whether they are finite, or None if it has done nothing."""
-    kernel = _find("round_master", weights, master)
+    kernel = _find_kernel("round_master", weights, master)
     return bool(kernel(master, _for_numba(weights))) if kernel else None
 
 
-def _find(name: str, weights: Values, *others: Values) -> Callable[..., Any] | None:
+def _find_kernel(name: str, weights: Values, *others: Values) -> Callable[..., Any] | None:
     """Returns the kernel for the dtype of ``weights``, if it is compiled and can take all of these arrays."""
     kernel = compiled.get(Kernel(name, weights.dtype.type.__name__)) if compiled else None
     if kernel is None:

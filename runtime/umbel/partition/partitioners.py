@@ -32,9 +32,9 @@ def iid(data: Sized, parts: int, *, seed: int = 0) -> Partition:
     """
     rows = length(data)
     parts = whole("parts", parts, least=1)
-    draw = _random(seed)
+    draw = _seeded_generator(seed)
     enough(rows, parts, each=1, remedy="use fewer parts")
-    return Partition(_shuffled(rows, draw), _even(rows, parts))
+    return Partition(_shuffled(rows, draw), _even_sizes(rows, parts))
 
 
 def quantity_skew(data: Sized, parts: int, *, alpha: float, minimum: int = 1, seed: int = 0) -> Partition:
@@ -53,11 +53,11 @@ def quantity_skew(data: Sized, parts: int, *, alpha: float, minimum: int = 1, se
     """
     rows = length(data)
     parts = whole("parts", parts, least=1)
-    draw = _random(seed)
+    draw = _seeded_generator(seed)
     alpha = concentration(alpha)
     minimum = whole("minimum", minimum, least=0)
     enough(rows, parts, minimum, "use fewer parts or a smaller minimum")
-    (more,) = _proportional(np.array([rows - parts * minimum]), parts, alpha, draw)
+    (more,) = _dirichlet_sizes(np.array([rows - parts * minimum]), parts, alpha, draw)
     return Partition(_shuffled(rows, draw), minimum + more)
 
 
@@ -80,13 +80,13 @@ def dirichlet(labels: ArrayLike, parts: int, *, alpha: float, minimum: int = 1, 
     """
     numbers, _ = numbered("labels", labels)
     parts = whole("parts", parts, least=1)
-    draw = _random(seed)
+    draw = _seeded_generator(seed)
     alpha = concentration(alpha)
     minimum = whole("minimum", minimum, least=0)
     enough(len(numbers), parts, minimum, "use fewer parts or a smaller minimum")
     available = np.bincount(numbers)
     for _ in range(DRAWS):
-        counts = _proportional(available, parts, alpha, draw)
+        counts = _dirichlet_sizes(available, parts, alpha, draw)
         small = int((counts.sum(axis=0) < minimum).sum())
         if not small:
             break
@@ -96,7 +96,7 @@ def dirichlet(labels: ArrayLike, parts: int, *, alpha: float, minimum: int = 1, 
             f"minimum={minimum}; use fewer parts, a larger alpha or a smaller minimum (minimum=0 allows empty parts)"
         )
     owners = np.tile(np.arange(parts), len(available)).repeat(counts.ravel())
-    return _dealt(numbers, owners, parts, draw)
+    return _deal_by_label(numbers, owners, parts, draw)
 
 
 def shards(labels: ArrayLike, parts: int, *, per_part: int = 2, seed: int = 0) -> Partition:
@@ -119,11 +119,11 @@ def shards(labels: ArrayLike, parts: int, *, per_part: int = 2, seed: int = 0) -
     numbers, _ = numbered("labels", labels)
     parts = whole("parts", parts, least=1)
     per_part = whole("per_part", per_part, least=1)
-    draw = _random(seed)
+    draw = _seeded_generator(seed)
     enough(len(numbers), parts, per_part, "use fewer parts or a smaller per_part")
     count = parts * per_part
-    owners = (_shuffled(count, draw) % parts).repeat(_even(len(numbers), count))
-    return _dealt(numbers, owners, parts, draw)
+    owners = (_shuffled(count, draw) % parts).repeat(_even_sizes(len(numbers), count))
+    return _deal_by_label(numbers, owners, parts, draw)
 
 
 def natural_key(keys: ArrayLike, parts: int | None = None) -> Partition:
@@ -145,10 +145,10 @@ def natural_key(keys: ArrayLike, parts: int | None = None) -> Partition:
     if count > len(distinct):
         raise PartitionError(f"parts must be at most {len(distinct):,}, the number of different keys, not {count:,}")
     owners = numbers % count
-    return Partition(_stable(owners), np.bincount(owners))
+    return Partition(_stable_argsort(owners), np.bincount(owners))
 
 
-def _random(seed: int) -> RandomState:
+def _seeded_generator(seed: int) -> RandomState:
     return RandomState(whole("seed", seed, least=0, most=2**32 - 1))
 
 
@@ -158,43 +158,43 @@ def _shuffled(count: int, draw: RandomState) -> Whole:
     return numbers
 
 
-def _even(rows: int, parts: int) -> Whole:
+def _even_sizes(rows: int, parts: int) -> Whole:
     """Returns the sizes of ``parts`` parts that are as equal as possible."""
     return np.diff(np.arange(parts + 1, dtype=np.int64) * rows // parts)
 
 
-def _dealt(labels: Whole, owners: Whole, parts: int, draw: RandomState) -> Partition:
+def _deal_by_label(labels: Whole, owners: Whole, parts: int, draw: RandomState) -> Partition:
     """Sorts the rows by label, and gives each to the part at its place in ``owners``.
 
     The rows of one label come in random order, and so do those of a part: any piece of it has all of its labels.
     """
-    rows = _sorted(labels, draw)[_sorted(owners, draw)]
+    rows = _argsort_random_ties(labels, draw)[_argsort_random_ties(owners, draw)]
     return Partition(rows, np.bincount(owners, minlength=parts))
 
 
-def _sorted(numbers: Whole, draw: RandomState) -> Whole:
+def _argsort_random_ties(numbers: Whole, draw: RandomState) -> Whole:
     """Returns the places of the smallest number, then those of the next one, and so on, each at random."""
     order = _shuffled(len(numbers), draw)
-    return order[_stable(numbers[order])]
+    return order[_stable_argsort(numbers[order])]
 
 
-def _stable(numbers: Whole) -> Whole:
+def _stable_argsort(numbers: Whole) -> Whole:
     """Returns the order that sorts the numbers. NumPy needs a seventh of the time if they have at most two bytes."""
     return np.argsort(numbers.astype(np.min_scalar_type(numbers.max())), kind="stable")
 
 
-def _proportional(rows: Whole, parts: int, alpha: float, draw: RandomState) -> Whole:
+def _dirichlet_sizes(rows: Whole, parts: int, alpha: float, draw: RandomState) -> Whole:
     """Divides each of the numbers ``rows`` in proportions drawn from Dirichlet(alpha): an array (number, part).
 
     The cuts are rounded to the nearest row. Rounding them down would let the last bit of a sum that is almost 1 decide
     about a row, and processors differ in that bit.
     """
-    ends = np.cumsum(_gamma(alpha, (len(rows), parts), draw), axis=1)
+    ends = np.cumsum(_draw_gamma(alpha, (len(rows), parts), draw), axis=1)
     cuts = np.rint(ends / ends[:, -1:] * rows[:, None]).astype(np.int64)
     return np.diff(cuts, axis=1, prepend=0)
 
 
-def _gamma(alpha: float, shape: tuple[int, int], draw: RandomState) -> NDArray[np.float64]:
+def _draw_gamma(alpha: float, shape: tuple[int, int], draw: RandomState) -> NDArray[np.float64]:
     """Draws from Gamma(alpha), up to a factor for each line.
 
     For a small alpha most values are too small for a float, so their logarithms are drawn: if G is from Gamma(α + 1)

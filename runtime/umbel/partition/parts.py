@@ -62,10 +62,10 @@ class Partition:
     @property
     def digest(self) -> str:
         """The SHA-256 of all parts, for a report. Clients with the same digest have split their data alike."""
-        found = hashlib.sha256()
+        hasher = hashlib.sha256()
         for numbers in (self.sizes, self._rows):
-            found.update(np.ascontiguousarray(numbers, "<i8").data)
-        return found.hexdigest()
+            hasher.update(np.ascontiguousarray(numbers, "<i8").data)
+        return hasher.hexdigest()
 
     def matching(self, labels: ArrayLike, test_labels: ArrayLike, *, seed: int = 0) -> Partition:
         """Splits a test set like this partition. A part gets the same share of each label there as it has here, to

@@ -78,7 +78,7 @@ class AnswerHandler:
         fault = (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault
         if fault:
             self._feed(ev.UpdateSpoiled(silo, *attempt, fault))
-            return self._refused(silo, "update", fault)
+            return self._report_rejection(silo, "update", fault)
         done = trained.done[place]
         planned = trained.planned[place]
         gradients = trained.gradients[place]
@@ -110,7 +110,7 @@ class AnswerHandler:
         )
         refusal = self._coordinator.take_update(arrival)
         if refusal:
-            self._refused(silo, "update", refusal.reason)
+            self._report_rejection(silo, "update", refusal.reason)
 
     def evaluation(
         self, silo: str, round: int, attempt: int, found: Measurement | FailedCall
@@ -144,7 +144,7 @@ class AnswerHandler:
         )
         refusal = self._coordinator.take_evaluation(event)
         if refusal:
-            self._refused(silo, "evaluation", refusal.reason)
+            self._report_rejection(silo, "evaluation", refusal.reason)
             return None
         return found.metrics
 
@@ -172,7 +172,7 @@ class AnswerHandler:
             self._silos.failed(silo, kind, fault.failure)
         return FAILED_AFTER_LOOP if fault.after_loop and kind == TRAINING else "DECLINE_ERROR"
 
-    def _refused(self, silo: str, what: str, fault: str) -> None:
+    def _report_rejection(self, silo: str, what: str, fault: str) -> None:
         if fault:
             why = refused(pb.RejectReason.Value(fault), self._clients.job.max_abs)
             self._complain(f"{silo}: its {what} is refused, {why}")

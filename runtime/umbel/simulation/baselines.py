@@ -65,15 +65,15 @@ class Baseline(ABC):
     def view(self) -> View:
         total = self.plan.job.spec.rounds.total
         outcome = self.end.outcome if self.end else ""
-        by = self.trained_by
+        silos = self.trained_by
         return View(
             phase=outcome or "Training",
             round=min(self.version + 1, total),
             attempt=1,
             total=total,
-            invited=by,
-            connected=by,
-            members=by,
+            invited=silos,
+            connected=silos,
+            members=silos,
             seconds_left=None,
             reason="",
             message="",
@@ -104,7 +104,7 @@ class Baseline(ABC):
             if every and (record.round % every == 0 or record.round == total):
                 self._evaluate(record)
             elif every and self.plan.seeks_best_round:
-                self._evaluated()  # only for `extremes`, so that the history has the rounds that the job asks for
+                self._collect_evaluations()  # only for `extremes`, so the history has just the requested rounds
             yield record
             if save:
                 save(self._snapshot)
@@ -156,24 +156,24 @@ class Baseline(ABC):
                 after[name][...] = before[name].astype(float) - rate * after[name].astype(float)
 
     def _evaluate(self, record: RoundRecord) -> None:
-        found = self._evaluated()
-        if found is None:
+        reducer = self._collect_evaluations()
+        if reducer is None:
             return
-        released = self._releaser.release("evaluate", record.round, found)
+        released = self._releaser.release("evaluate", record.round, reducer)
         record.set_metrics("evaluate", released)
         if self.plan.job.spec.app.script:
             self.clients.published = {**self.clients.published, **released.values}
-        missing = len(self.panel) - found.members
-        record.evaluation = {"silos": found.members, "missing": missing, "examples": found.examples}
+        missing = len(self.panel) - reducer.members
+        record.evaluation = {"silos": reducer.members, "missing": missing, "examples": reducer.examples}
         if not missing and not record.is_initial:
             value = describe_if_best(self.plan.job, record.evaluate, self.best)
             if value:
                 record.best = {"round": record.round, **value}
                 self.best = record.best
 
-    def _evaluated(self) -> Reducer | None:
+    def _collect_evaluations(self) -> Reducer | None:
         """Returns None if no script has validated this round."""
-        found = self._releaser.reducer()
+        reducer = self._releaser.reducer()
         self.measured = {}
         skipped = 0
         works = (
@@ -185,7 +185,7 @@ class Baseline(ABC):
                 skipped += given == SCRIPT_ENDED
                 answer = self._validated.get(silo, given) if given == SCRIPT_ENDED else given
                 if isinstance(answer, Measurement):
-                    found.add(answer.examples, answer.metrics)
+                    reducer.add(answer.examples, answer.metrics)
                     self.measured[silo] = answer.metrics
                     if self.version:
                         self.extremes[silo] = self.extremes.get(silo, MetricExtremes()).add_round(answer.metrics)
@@ -193,7 +193,7 @@ class Baseline(ABC):
                         self._validated[silo] = answer
                 elif answer != SCRIPT_ENDED:
                     self._complain(f"{silo}: {answer}")
-        return None if 0 < skipped == len(self.panel) else found
+        return None if 0 < skipped == len(self.panel) else reducer
 
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating each trained model on the central test set."""

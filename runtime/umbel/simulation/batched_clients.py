@@ -44,7 +44,7 @@ class BatchedClients(OneByOne):
     def fit(self, work: TaskBatch) -> TrainedBatch:
         count = len(work.silos)
         models = copies(work.model, count, self.job.model)
-        private = _private(work)
+        private = _stack_private_parameters(work)
         parameters = {**tensors_of(self.job.model, models), **private}
         additions = GradientAdditions(
             _views(self.job.model, work.anchor), _views(self.job.model, work.correction), work.plain_rate
@@ -94,13 +94,13 @@ class BatchedClients(OneByOne):
     def evaluate(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         count = len(work.silos)
         models = copies(work.model, count, self.job.model)
-        private = _private(work)
+        private = _stack_private_parameters(work)
         cohort = self._cohort(work, self.job.parameters)
-        found = self._call("evaluate_many", {**tensors_of(self.job.model, models), **private}, cohort)
-        if not isinstance(found, Evaluations):
-            raise ClientError(f"`evaluate_many` returned {type(found).__name__}; return umbel.Evaluations(…)")
-        examples = np.broadcast_to(np.asarray(found.num_examples), count).tolist()
-        metrics = _of_each(found.metrics, count)
+        evaluations = self._call("evaluate_many", {**tensors_of(self.job.model, models), **private}, cohort)
+        if not isinstance(evaluations, Evaluations):
+            raise ClientError(f"`evaluate_many` returned {type(evaluations).__name__}; return umbel.Evaluations(…)")
+        examples = np.broadcast_to(np.asarray(evaluations.num_examples), count).tolist()
+        metrics = _of_each(evaluations.metrics, count)
         self.check_metrics(work.silos[0], "evaluate_many", metrics[0])
         return [Measurement(int(n), of_one) for n, of_one in zip(examples, metrics, strict=True)]
 
@@ -138,7 +138,7 @@ def _show_row(to: Callable[[int, Mapping[str, Any]], bool], parameters: Mapping[
     to(place, {name: rows[place, ...] for name, rows in parameters.items() if isinstance(rows, np.ndarray)})
 
 
-def _private(work: TaskBatch) -> dict[str, Any]:
+def _stack_private_parameters(work: TaskBatch) -> dict[str, Any]:
     """Returns copies of the private parameters, with one row for each client."""
     return {name: np.stack([state[name] for state in work.states]) for name in silo_state.private(work.state(0))}
 

@@ -55,20 +55,22 @@ def create_simulator(
         scripted_silos.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
-        found, own = _from_checkpoint(app, plan, complain)
-        _check_job(app, plan, found, made=bool(own))
+        loaded_model, own = _from_checkpoint(app, plan, complain)
+        _check_job(app, plan, loaded_model, made=bool(own))
     else:
-        made = _made(app, plan)
+        client_model = _call_initial(app, plan)
         _check_job(app, plan, file=None, made=True)
-        found = initial_model.LoadedModel(made.arrays, made.buffers, made.frozen, settings=made.settings)
-        own = made.arrays
+        loaded_model = initial_model.LoadedModel(
+            client_model.arrays, client_model.buffers, client_model.frozen, settings=client_model.settings
+        )
+        own = client_model.arrays
     private = {name: array.copy() for name, array in own.items() if matches(name, local)}
-    shared = {name: array for name, array in found.arrays.items() if not matches(name, local)}
+    shared = {name: array for name, array in loaded_model.arrays.items() if not matches(name, local)}
     if not shared:
         raise ClientError("spec.model.localParameters matches every tensor; leave something to share")
     own_private = _make_own_private(app, plan) if private else {}
-    layout = found.layout(sorted(shared))  # in a server's order
-    model = _packed(layout, shared)
+    layout = loaded_model.layout(sorted(shared))  # in a server's order
+    model = _pack_arrays(layout, shared)
     if plan.silos or plan.settings.client_state.folders:
         plan = replace(plan, folder=folder / "silos")
 
@@ -97,13 +99,13 @@ def create_simulator(
     plan = replace(plan, job=with_forces(plan.job))
     server = aggregation_of(plan.job).model(layout, model, simulated=True)
     store = ClientStore(plan, private, folder, own_private)
-    job = _federated(job, plan, server)
+    job = _with_server_settings(job, plan, server)
     if job.noise is not None:
         _check_dp_sgd(app, plan, job)
     if server.noise is not None:
         complain(NOT_PRIVATE)
     return Simulator(
-        plan=plan, clients=clients(job), server=server, store=store, complain=complain, columns=found.columns
+        plan=plan, clients=clients(job), server=server, store=store, complain=complain, columns=loaded_model.columns
     )
 
 
@@ -143,7 +145,7 @@ def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
         return
 
 
-def _federated(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> JoinedJob:
+def _with_server_settings(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> JoinedJob:
     """Adds what a server would tell its silos about the strategy and the network."""
     spec = plan.job.spec
     return replace(
@@ -189,29 +191,36 @@ def _from_checkpoint(
     with initial_model.opened(str(model.initial.uri)) as found:
         initial_model.check_names(found, plan.job)
         try:
-            made = _made(app, plan)
+            client_model = _call_initial(app, plan)
         except ClientError as error:
             if model.local_parameters or found.frozen:
                 raise
             if not (found.marked or isinstance(error.__cause__, Unsupported)):
                 complain(initial_model.without_app(found, plan.job, str(error)))
             return replace(found, settings=""), {}  # they are another job's
-        if is_placeholder(made.arrays):
+        if is_placeholder(client_model.arrays):
             return replace(found, settings=""), {}
-        fault = difference(found.frozen, made.frozen)
+        fault = difference(found.frozen, client_model.frozen)
         if fault:  # a real silo checks this
             raise ClientError(f"spec.model.initial: {fault}")
         try:
             converted, expected = initial.converted(app, () if found.marked else found.files)
         except initial.JobRefused as error:
             raise ClientError(str(error)) from None
-    of_app = initial_model.LoadedModel(converted or {}, made.buffers, made.frozen, aliases=made.aliases)
-    of_app = replace(of_app, settings=made.settings)
-    of_app = replace(of_app, specs=made.specs, tied=made.tied, all_names=made.all_names if converted is None else ())
-    found = initial_model.fitted(found, replace(of_app, expected=expected and not made.private))
+    of_app = initial_model.LoadedModel(
+        converted or {}, client_model.buffers, client_model.frozen, aliases=client_model.aliases
+    )
+    of_app = replace(of_app, settings=client_model.settings)
+    of_app = replace(
+        of_app,
+        specs=client_model.specs,
+        tied=client_model.tied,
+        all_names=client_model.all_names if converted is None else (),
+    )
+    found = initial_model.fitted(found, replace(of_app, expected=expected and not client_model.private))
     if found.warning:
         complain(found.warning)
-    return found, made.arrays
+    return found, client_model.arrays
 
 
 def _make_own_private(app: Client, plan: SimulationPlan) -> dict[str, State]:
@@ -224,14 +233,14 @@ def _make_own_private(app: Client, plan: SimulationPlan) -> dict[str, State]:
     states: dict[str, State] = {}
     for silo in (silo for silo in plan.job.spec.silos if silo.config and silo.name in plan.silos):
         try:
-            made = _made(new_app(), plan, silo.name)
+            client_model = _call_initial(new_app(), plan, silo.name)
         except ClientError as error:
             raise ClientError(f"{error}; that was with the config of {silo.name}") from error
-        states[silo.name] = {name: array.copy() for name, array in made.arrays.items() if matches(name, local)}
+        states[silo.name] = {name: array.copy() for name, array in client_model.arrays.items() if matches(name, local)}
     return states
 
 
-def _made(app: Client, plan: SimulationPlan, silo: str = "") -> initial.InitialModel:
+def _call_initial(app: Client, plan: SimulationPlan, silo: str = "") -> initial.InitialModel:
     """Calls the client's `initial`, with the common config or with that of a ``silo``. Raises ClientError."""
     spec = plan.job.spec
     config = plan.config.of(silo) if silo else spec.settings().common
@@ -243,7 +252,7 @@ def _made(app: Client, plan: SimulationPlan, silo: str = "") -> initial.InitialM
         raise ClientError(f"spec.app.client: {fault_of('initial', error)}") from error
 
 
-def _packed(layout: Layout, arrays: Mapping[str, Array]) -> Bytes:
+def _pack_arrays(layout: Layout, arrays: Mapping[str, Array]) -> Bytes:
     packed = layout.empty()
     layout.pack(arrays, packed)
     return packed

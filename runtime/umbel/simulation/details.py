@@ -25,20 +25,20 @@ TEN = 10
 def details(simulator: Simulator | Baseline, record: RoundRecord, complain: Callable[[str], None]) -> dict[str, Any]:
     """Returns the fields for history.jsonl. The simulator must still have this round's model."""
     plan = simulator.clients.plan
-    found: dict[str, Any] = {}
+    record_fields: dict[str, Any] = {}
     if record.evaluate:
         spread = spreads(plan, record.evaluate, list(simulator.measured.values()))
         if spread:
-            found["spread"] = spread
+            record_fields["spread"] = spread
     every = plan.job.spec.evaluation.every_rounds
     total = plan.job.spec.rounds.total
     due = every and record.outcome == "Committed" and (record.round % every == 0 or record.round == total)
     if plan.settings.test and due:
-        found |= _tested(simulator, complain)
-    return found
+        record_fields |= _evaluate_on_test_set(simulator, complain)
+    return record_fields
 
 
-def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> dict[str, Any]:
+def _evaluate_on_test_set(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> dict[str, Any]:
     """Each model is measured alone. The local baseline has one for each client, and gets their mean."""
     ranges = {metric.name: metric.range for metric in simulator.clients.plan.job.spec.metrics}
     values: dict[str, list[float]] = defaultdict(list)
@@ -94,7 +94,7 @@ def _spread(metric: Metric, measured: Sequence[float]) -> dict[str, float]:
         return {"clients": 0}
     tenth = math.ceil(len(ranked) / TEN)
     with np.errstate(all="ignore"):  # the losses of a diverged model may overflow
-        found = {
+        summary = {
             "mean": values.mean(),
             "std": values.std(),
             "median": np.median(values),
@@ -102,5 +102,5 @@ def _spread(metric: Metric, measured: Sequence[float]) -> dict[str, float]:
             "highestTenth": ranked[-tenth:].mean(),
         }
     if metric.direction:
-        found["worstTenth"] = found["lowestTenth" if metric.direction > 0 else "highestTenth"]
-    return {"clients": len(values)} | {name: float(value) for name, value in found.items() if np.isfinite(value)}
+        summary["worstTenth"] = summary["lowestTenth" if metric.direction > 0 else "highestTenth"]
+    return {"clients": len(values)} | {name: float(value) for name, value in summary.items() if np.isfinite(value)}

@@ -64,7 +64,9 @@ def _lost_state(clients: OneByOne, work: TaskBatch) -> str:
             return ""
         second = replace(work, round=work.round + 1, states=first.states)
         new = OneByOne(clients.app, lasting.plan, clients.job)
-        for result in (_metrics, _result) if clients.plan.job.spec.evaluation.every_rounds else (_result,):
+        for result in (
+            (_evaluate_once, _train_once) if clients.plan.job.spec.evaluation.every_rounds else (_train_once,)
+        ):
             kept = result(lasting, second)
             fresh = result(new, second)
             # The last call rules out code that never gives the same twice, as on some GPUs.
@@ -73,12 +75,12 @@ def _lost_state(clients: OneByOne, work: TaskBatch) -> str:
         return ""
 
 
-def _metrics(clients: OneByOne, work: TaskBatch) -> bytes | None:
-    (found,) = clients.evaluate(work)
-    return None if isinstance(found, FailedCall) else repr(found).encode()
+def _evaluate_once(clients: OneByOne, work: TaskBatch) -> bytes | None:
+    (evaluation,) = clients.evaluate(work)
+    return None if isinstance(evaluation, FailedCall) else repr(evaluation).encode()
 
 
-def _result(clients: OneByOne, work: TaskBatch) -> bytes | None:
+def _train_once(clients: OneByOne, work: TaskBatch) -> bytes | None:
     """Returns the trained model; None if the training has failed."""
     trained = clients.fit(work)
     return None if trained.failed else trained.models.tobytes()

@@ -159,12 +159,12 @@ class OneByOne(Clients, Caller):
 
     def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         with self._algorithm_faults():
-            found = self._participant.evaluate(work)
-        for place, answer in enumerate(found if self._remarks else ()):
+            measurements = self._participant.evaluate(work)
+        for place, answer in enumerate(measurements if self._remarks else ()):
             if isinstance(answer, Measurement):
-                found[place] = answer._replace(remarks=self._remarks)
+                measurements[place] = answer._replace(remarks=self._remarks)
                 self._remarks = []
-        return found
+        return measurements
 
     @property
     def has_own_models(self) -> bool:
@@ -190,7 +190,7 @@ class OneByOne(Clients, Caller):
     # ---- for the caller
 
     def make_counter(self, share: float) -> StepCounter:
-        return _limited(share)
+        return _step_limited_counter(share)
 
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
         if about not in self._told:
@@ -226,16 +226,16 @@ def _state_dir(folder: Path, silo: str) -> Path | None:
     return path
 
 
-def _limited(share: float) -> StepCounter:
+def _step_limited_counter(share: float) -> StepCounter:
     """Returns a counter that stops the client after this share of its steps."""
     counter = StepCounter()
     if share < 1.0:
-        counter.is_time_up = _asks(counter, share)
+        counter.is_time_up = _make_deadline_check(counter, share)
         counter.share = share
     return counter
 
 
-def _asks(counter: StepCounter, share: float) -> Callable[[], bool]:
+def _make_deadline_check(counter: StepCounter, share: float) -> Callable[[], bool]:
     """A script's own epochs are planned as they begin, and each gets its share. Any other loop that begins again, as
     some do when their batches end early, has no time left."""
 

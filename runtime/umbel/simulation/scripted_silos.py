@@ -64,11 +64,11 @@ class ScriptedSilos(OneByOne):
     def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         if self._test_folder:
             return self._test(work)
-        found = super().measure(work)
-        for silo, answer in zip(work.silos, found, strict=True):
+        measurements = super().measure(work)
+        for silo, answer in zip(work.silos, measurements, strict=True):
             if isinstance(answer, Measurement) and self.plan.baseline == "local":
                 self._own[silo] = {**self._own.get(silo, {}), **{n: float(v) for n, v in answer.metrics.items()}}
-        return found
+        return measurements
 
     def context(self, silo: str, call: Call | None = None, **fields: object) -> Context:
         if self._test_folder:
@@ -120,8 +120,8 @@ def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
         or rounds.mode == "Buffered",
         "--workers or --engine": spread,
     }
-    for what in (what for what, is_asked in refused.items() if is_asked):
-        raise ClientError(f"spec.app.script: cannot be simulated with {what}; leave that out, or use `federate`")
+    for setting in (setting for setting, is_asked in refused.items() if is_asked):
+        raise ClientError(f"spec.app.script: cannot be simulated with {setting}; leave that out, or use `federate`")
     command = plan.job.spec.app.command
     if plan.baseline == "central" and command and command.reads_data and not plan.dataset_for(CENTRAL).path:
         raise ClientError(f"{FILE}: central: the dataset {plan.settings.central} has no path; give it one in `data`")

@@ -110,12 +110,12 @@ class SimulationPlan:
 
     def epochs(self, name: str) -> Any:
         """Returns a client's epochs by its config; None if the key that ``device.epochs`` names is missing."""
-        found: Any = self.config.of(name)
+        config: Any = self.config.of(name)
         if self.device.epochs is None:
-            return found.get("epochs", 1)
+            return config.get("epochs", 1)
         for key in self.device.epochs.split("."):
-            found = found.get(key) if isinstance(found, Mapping) else None
-        return found
+            config = config.get(key) if isinstance(config, Mapping) else None
+        return config
 
     def dataset_of(self, name: str) -> str:
         if name == CENTRAL:
@@ -154,16 +154,16 @@ class SimulationPlan:
 def read(folder: Path) -> dict[str, Any]:
     """Read the settings beside a manifest; {} if there are none. Raises JobError."""
     file = folder / FILE
-    found = mapping(file) if file.exists() else {}
-    device = found.get("device")
+    file_settings = mapping(file) if file.exists() else {}
+    device = file_settings.get("device")
     if isinstance(device, dict) and isinstance(device.get("trace"), str):
         device["trace"] = str(folder / Path(device["trace"]).expanduser())
-    data = found.get("data")
+    data = file_settings.get("data")
     if isinstance(data, dict):
         data |= {
             name: str(folder / Path(path).expanduser()) for name, path in data.items() if path and isinstance(path, str)
         }
-    return found
+    return file_settings
 
 
 def write(plan: SimulationPlan, folder: Path) -> None:
@@ -191,10 +191,10 @@ def prepare(
         return f"{option}{path}" if argument else f"{FILE}: {path}"
 
     try:
-        settings = SimulationSettings.model_validate(_merged(job, beside, plain(given)))
+        settings = SimulationSettings.model_validate(_merge_settings(job, beside, plain(given)))
     except ValidationError as error:
-        found = faults_of(error, SimulationSettings)
-        raise JobError([Fault(field(fault.field), fault.fault, fault.remedy) for fault in found]) from None
+        validation_faults = faults_of(error, SimulationSettings)
+        raise JobError([Fault(field(fault.field), fault.fault, fault.remedy) for fault in validation_faults]) from None
     unused = sorted((settings.tables or {}).keys() - (settings.data or {}).keys())
     if unused:
         remedy = f"give it a path, or in {FILE} use the same names in `tables` as in `data`"
@@ -202,7 +202,7 @@ def prepare(
     if settings.data:  # workers and resumed runs may have another working directory
         paths = {name: str(Path(path).expanduser().absolute()) for name, path in settings.data.items()}
         settings = settings.model_copy(update={"data": paths})
-    plan = _plan(_for_population(job, settings), settings, job.spec)
+    plan = _build_plan(_for_population(job, settings), settings, job.spec)
     plan = replace(plan, given_data=tuple(given.get("data") or ()))
     file = settings.device.trace
     if file is not None:
@@ -213,9 +213,9 @@ def prepare(
     faults = [
         *(
             Fault(field(fault.field), fault.fault, fault.remedy)
-            for fault in (*_misfits(plan), *_beside_trace(plan), *_beside_pool(plan))
+            for fault in (*_find_conflicts(plan), *_beside_trace(plan), *_beside_pool(plan))
         ),
-        *_unsupported(plan),
+        *_find_unsupported_fields(plan),
     ]
     if faults:
         raise JobError(faults)
@@ -235,7 +235,7 @@ def plain(value: Any) -> Any:
     return tidy(value) if isinstance(value, float) else value
 
 
-def _merged(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+def _merge_settings(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """The path of one dataset does not remove those of the others, unless every silo has got one."""
     merged = {**beside, **given}
     if isinstance(beside.get("data"), Mapping) and isinstance(given.get("data"), Mapping):
@@ -285,7 +285,7 @@ def baseline_of(plan: SimulationPlan, baseline: str) -> SimulationPlan:
     return replace(plan, baseline=baseline)
 
 
-def _plan(job: FederatedJob, settings: SimulationSettings, given: Spec) -> SimulationPlan:
+def _build_plan(job: FederatedJob, settings: SimulationSettings, given: Spec) -> SimulationPlan:
     """Makes the plan from valid settings. ``given`` is the manifest's spec, before it was resolved."""
     quorum = given.rounds.quorum
     spec = job.spec
@@ -321,7 +321,7 @@ def _plan(job: FederatedJob, settings: SimulationSettings, given: Spec) -> Simul
     )
 
 
-def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
+def _find_conflicts(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields the faults of settings that do not fit together or do not fit the job."""
     spec = plan.job.spec
     settings = plan.settings
@@ -334,8 +334,10 @@ def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
         yield Fault("population", "is missing, and the manifest lists no silos", "say how many clients there are")
         return
     if plan.population < cohort:
-        said = "cohort" if settings.cohort else "spec.rounds.updates"
-        yield Fault("population", f"{plan.population} is less than {said} ({cohort})", "raise it, or lower the cohort")
+        field_name = "cohort" if settings.cohort else "spec.rounds.updates"
+        yield Fault(
+            "population", f"{plan.population} is less than {field_name} ({cohort})", "raise it, or lower the cohort"
+        )
     elif (most := plan.population * max(plan.device.eligible or (1.0,))) < (spec.rounds.quorum or 0):
         fault = f"at most {int(most)} clients are eligible at a time, and the quorum is {spec.rounds.quorum}"
         yield Fault("device.eligible", fault, "raise the population, or lower the cohort")
@@ -381,7 +383,7 @@ def _beside_pool(plan: SimulationPlan) -> Iterator[Fault]:
         yield Fault("device.restHours", "is given, but the job has a pool", "use spec.pool.restSeconds")
 
 
-def _unsupported(plan: SimulationPlan) -> Iterator[Fault]:
+def _find_unsupported_fields(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields a fault for each field of the job that a simulation does not support."""
     spec = plan.job.spec
     if spec.rounds.selection == "ByExamples" and plan.population > MOST_COUNTED:

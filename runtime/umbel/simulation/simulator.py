@@ -268,8 +268,8 @@ class Simulator:
         )
         test_silos = self.clients.plan.job.spec.test_silos
         for work, answers in self.clients.evaluate_each(works):
-            for silo, found in zip(work.silos, answers, strict=True):
-                metrics = self._answers.evaluation(silo, round, attempt, found)
+            for silo, evaluation in zip(work.silos, answers, strict=True):
+                metrics = self._answers.evaluation(silo, round, attempt, evaluation)
                 if metrics is not None and silo not in test_silos:
                     self.measured[silo] = metrics
 

@@ -32,10 +32,10 @@ def _evaluate_at_sites(simulator: Simulator | Baseline, complain: Callable[[str]
     spec = simulator.clients.plan.job.spec
     ranges = {metric.name: metric.range for metric in spec.metrics}
     floors = Floors(1, spec.privacy.min_examples)
-    found: SiteMetrics = {}
+    site_metrics: SiteMetrics = {}
     for owner in simulator.trainers() if isinstance(simulator, LocalBaseline) else [""]:
-        found[owner] = {}
-        sites = found[owner]
+        site_metrics[owner] = {}
+        sites = site_metrics[owner]
         for work, (answer,) in simulator.clients.evaluate_each(_evaluations(simulator, owner)):
             if isinstance(answer, FailedCall):
                 if answer != SCRIPT_ENDED:  # a script need not validate
@@ -45,7 +45,7 @@ def _evaluate_at_sites(simulator: Simulator | Baseline, complain: Callable[[str]
             sums = releaser.reducer()
             sums.add(answer.examples, answer.metrics)
             sites[work.silos[0]] = dict(releaser.release("evaluate", version=0, reducer=sums).values)
-    return found
+    return site_metrics
 
 
 def _evaluations(simulator: Simulator | Baseline, owner: str) -> Iterator[TaskBatch]:

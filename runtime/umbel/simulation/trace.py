@@ -61,7 +61,7 @@ def read(path: Path) -> Trace:
         TraceError: The file is unreadable or invalid.
     """
     try:
-        titles, rows = _table(_text(path))
+        titles, rows = _parse_table(_decode_file(path))
     except OSError as error:
         raise TraceError(f"cannot be read ({error.strerror})", "name a CSV file") from None
     except csv.Error as error:
@@ -75,19 +75,19 @@ def read(path: Path) -> Trace:
             raise TraceError(f"line {line} is a {cells[0]!r} and not a device", "remove the line")
     if MBIT not in titles:
         titles = [MBIT if title in MBIT_TITLES else title for title in titles]
-    seconds, mbit = (tuple(_column(rows, titles, name)) if name in titles else () for name in (SECONDS, MBIT))
+    seconds, mbit = (tuple(_parse_column(rows, titles, name)) if name in titles else () for name in (SECONDS, MBIT))
     numeric = (title for title, cell in zip(titles, rows[0][1], strict=False) if title and cell[:1].isdigit())
     return Trace(seconds, mbit, tuple(title for title in numeric if title not in (SECONDS, MBIT)))
 
 
-def _text(path: Path) -> str:
+def _decode_file(path: Path) -> str:
     try:
         return read_text(path)
     except UnicodeDecodeError:  # a spreadsheet's own encoding, which concerns only columns that are ignored
         return path.read_text("latin-1")
 
 
-def _table(text: str) -> tuple[list[str], list[Row]]:
+def _parse_table(text: str) -> tuple[list[str], list[Row]]:
     """Returns the header and the rows below it. Empty rows, and a title above the header, are left out."""
     for delimiter in DELIMITERS:
         reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, skipinitialspace=True)
@@ -99,17 +99,17 @@ def _table(text: str) -> tuple[list[str], list[Row]]:
     raise TraceError(f"has no column {SECONDS}", f"begin it with a line like {SECONDS},{MBIT}")
 
 
-def _column(rows: Sequence[Row], titles: list[str], name: str) -> Iterator[float]:
+def _parse_column(rows: Sequence[Row], titles: list[str], name: str) -> Iterator[float]:
     if titles.count(name) > 1:
         raise TraceError(f"has two columns {name}", "rename one of them")
     place = titles.index(name)
     for line, cells in rows:
         if place >= len(cells) or not cells[place]:
             raise TraceError(f"line {line} has no {name}", "fill the gap, or remove the line")
-        yield _number(cells[place], f"line {line}: {name} {shown(cells[place])}")
+        yield _parse_number(cells[place], f"line {line}: {name} {shown(cells[place])}")
 
 
-def _number(cell: str, where: str) -> float:
+def _parse_number(cell: str, where: str) -> float:
     if AMBIGUOUS.fullmatch(cell):
         raise TraceError(f"{where} is ambiguous", f"write {cell.replace(',', '.')} or {cell.replace(',', '')}")
     try:

@@ -26,19 +26,19 @@ class ServerTooSmall(UmbelError):
 def resource_warnings(job: FederatedJob, needs: JobNeeds) -> list[str]:
     """Returns a line for each resource that would be too small on a cluster whose sites use the defaults."""
     spec = job.spec
-    found = _server_shortfalls(job, needs, server_limit(job), int(parse(spec.server.checkpoint.size)))
+    shortfalls = _server_shortfalls(job, needs, server_limit(job), int(parse(spec.server.checkpoint.size)))
     if not spec.pool:
         selected = spec.silo_selector.resources if spec.silo_selector else None
         resources = [one.resources for one in spec.silos] or [selected or Resources()]
         lowest = min(memory_limit(one, SILO_MEMORY) for one in resources if ranks_in(one) == most_ranks(job))
-        found.append(needs.silo.memory.shortfall(silo.MEMORY_SETTING, lowest))
+        shortfalls.append(needs.silo.memory.shortfall(silo.MEMORY_SETTING, lowest))
         volume = needs.silo.volume
         setting = f"{silo.VOLUME_SETTING}, if it is not set"
         if spec.app.script:
             volume = silo.with_checkpoints(volume, silo.TRAINER_COPIES * needs.transfers.exact)
             setting += " (assuming the checkpoints of a trainer with AdamW)"
-        found.append(volume.shortfall(setting, int(parse(SILO_VOLUME))))
-    return [line for line in found if line]
+        shortfalls.append(volume.shortfall(setting, int(parse(SILO_VOLUME))))
+    return [line for line in shortfalls if line]
 
 
 def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> Iterator[str]:

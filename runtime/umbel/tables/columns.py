@@ -47,10 +47,10 @@ class DeclaredColumn:
 
 def columns_of(declared: Mapping[str, Mapping[str, Any] | None]) -> dict[str, DeclaredColumn]:
     """Parses spec.analysis.columns from plain JSON."""
-    return {name: _column(name, fields or {}) for name, fields in declared.items()}
+    return {name: _parse_column(name, fields or {}) for name, fields in declared.items()}
 
 
-def _column(name: str, fields: Mapping[str, Any]) -> DeclaredColumn:
+def _parse_column(name: str, fields: Mapping[str, Any]) -> DeclaredColumn:
     return DeclaredColumn(
         name=name,
         source=fields.get("from") or name,

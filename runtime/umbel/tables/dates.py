@@ -70,11 +70,11 @@ def date_readings(text: str) -> dict[str, datetime.date]:
         parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), (match["year"], _MONTHS[match["month"].lower()], match["day"]))
     else:
         return {}
-    found = {}
+    readings = {}
     for order, (year, month, day) in parts.items():
         with contextlib.suppress(ValueError):
-            found[order] = datetime.date(int(year), int(month), int(day))
-    return found
+            readings[order] = datetime.date(int(year), int(month), int(day))
+    return readings
 
 
 def formatted_time(text: str, form: str) -> datetime.datetime | None:
@@ -106,9 +106,9 @@ def proven_order(column: Iterable[Cells], missing: Container[datetime.date]) -> 
         for text in dict.fromkeys(cell for cell in distinct if isinstance(cell, str)):
             text = tidy(text)
             if _YEAR_LAST.fullmatch(text):
-                found = date_readings(text)
-                if len(found) == 1:
-                    [(order, date)] = found.items()
+                readings = date_readings(text)
+                if len(readings) == 1:
+                    [(order, date)] = readings.items()
                     if date not in missing:
                         return order
     return None

@@ -65,7 +65,7 @@ class _MappingConverter(Converter):
         if self._local.codes:
             positions = pa.array(values, from_pandas=True).cast(pa.int64())
             return super().__call__(pa.array(map(str, self._local.codes.values())).take(positions), rows)
-        converted = _converted(values, self._local.factor, self._local.offset)
+        converted = _convert_unit(values, self._local.factor, self._local.offset)
         doubtful = np.isin(values, self._missing_numbers) & (converted != values)
         if self._local.missing is None and doubtful.any():
             first = int(doubtful.argmax())
@@ -76,7 +76,7 @@ class _MappingConverter(Converter):
         return super().__call__(pa.array(converted), rows)
 
 
-def _converted(values: Values, factor: float, offset: float) -> Values:
+def _convert_unit(values: Values, factor: float, offset: float) -> Values:
     with np.errstate(all="ignore"):
         scaled = values * factor
         shift = 10.0 ** (DIGITS - np.ceil(np.log10(np.maximum(abs(scaled), abs(offset)))))

@@ -117,7 +117,7 @@ class TableOverview:
             if 2 * sum(map(is_numeral, local)) > len(local):
                 raise TableError("ColumnMissing", "the first row holds numbers, and seems to be no header; set `names`")
             marks = marks_of(path, source, settings)
-            texts = _texts(source.blocks(), local, marks)
+            texts = _find_text_columns(source.blocks(), local, marks)
             summaries = [ColumnOverview(name, fault=texts.get(name, "")) for name in local]
             rows = 0
             totals = TotalsRowCheck()
@@ -127,7 +127,7 @@ class TableOverview:
                     if summary.name in texts:
                         summary.add_texts(block, local[summary.name], shown)
                     else:
-                        summary.add_values(_numbers(block, local[summary.name], marks, totals), shown)
+                        summary.add_values(_read_as_numbers(block, local[summary.name], marks, totals), shown)
             if not settings.all_records:
                 totals.check()
         in_utc = [summary.name for summary in summaries if any(map(is_in_utc, summary.texts or ()))]
@@ -148,20 +148,20 @@ def _are_dates(cells: Cells) -> bool:
     return bool(pa.types.is_date(cells.type) or pa.types.is_timestamp(cells.type) or cells.null_count == len(cells))
 
 
-def _numbers(block: Block, name: str, marks: DecimalMarks, totals: TotalsRowCheck | None = None) -> Values:
+def _read_as_numbers(block: Block, name: str, marks: DecimalMarks, totals: TotalsRowCheck | None = None) -> Values:
     return Converter(DeclaredColumn(name, name), lambda cells: marks.of(name, cells), totals)(
         block.cells[name], block.rows
     )
 
 
-def _texts(blocks: Iterable[Block], local: dict[str, str], marks: DecimalMarks) -> dict[str, str]:
+def _find_text_columns(blocks: Iterable[Block], local: dict[str, str], marks: DecimalMarks) -> dict[str, str]:
     """Returns the columns that are not all numbers, each with its fault if it has numbers too."""
-    found: dict[str, str] = {}
+    text_columns: dict[str, str] = {}
     for block in blocks:
-        for name in local.keys() - found.keys():
+        for name in local.keys() - text_columns.keys():
             try:
-                _numbers(block, local[name], marks)
+                _read_as_numbers(block, local[name], marks)
             except TableError as error:
                 has_numbers = any(map(is_numeral, _as_texts(block.cells[local[name]][:100])))
-                found[name] = error.text if has_numbers else ""
-    return found
+                text_columns[name] = error.text if has_numbers else ""
+    return text_columns

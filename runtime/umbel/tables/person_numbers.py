@@ -36,15 +36,15 @@ class PersonNumbers:
             TableError: A row has no identifier.
         """
         distinct, indices = distinct_cells(cells)
-        found = np.empty(len(distinct))
+        numbers = np.empty(len(distinct))
         for index, cell in enumerate(distinct):
             text = _identifier(cell)
             if text.casefold() in MISSING_KEYS:
                 place = f"row {rows[int(np.argmax(indices == index))]}, column {self._column}"
                 fault = "the person's identifier is missing; give every row one, or remove the row"
                 raise TableError("PersonMissing", f"{place}: {fault}")
-            found[index] = self._numbers.setdefault(text, len(self._numbers))
-        return found.take(indices)
+            numbers[index] = self._numbers.setdefault(text, len(self._numbers))
+        return numbers.take(indices)
 
 
 def _identifier(cell: Any) -> str:

@@ -213,9 +213,9 @@ class TableSettings(BaseModel):
         for source, column in columns_of(dict.fromkeys([*self.local_names, *(self.local_values or ())])).items():
             name = self.local_name(column)
             values = self.values_of(column)
-            said = ([f"read from {name}"] if name != source else []) + [*(values.in_words() if values else ())]
-            if said:
-                yield f"{source}: {'; '.join(said)}"
+            descriptions = ([f"read from {name}"] if name != source else []) + [*(values.in_words() if values else ())]
+            if descriptions:
+                yield f"{source}: {'; '.join(descriptions)}"
         yield from (f"{source}: not collected" for source in self.not_collected or ())
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:

@@ -110,7 +110,7 @@ class ColumnHistory:
 
     def matches(self, value: float, recent: NDArray[Any]) -> Iterator[tuple[str, float]]:
         """Yields each statistic that rounds to ``value``, with the chance that a record has such a value."""
-        rounding = _rounding(value)
+        rounding = _max_rounding_error(value)
         deviation = np.sqrt(self.squares / (self.count - 1))
         ties = np.count_nonzero(np.abs(recent - value) <= rounding) / max(1, int(np.isfinite(recent).sum()))
         chance = min(1.0, rounding / max(deviation, abs(value - self.mean), rounding))
@@ -131,7 +131,7 @@ class ColumnHistory:
             ("maximum", self.high),
             ("count", self.count),
         ]
-        yield from ((name, chance) for name, it in rounded if abs(value - it) <= tolerance)
+        yield from ((name, chance) for name, statistic in rounded if abs(value - statistic) <= tolerance)
         ranges = [("quartile", low, high) for low, high in zip(self.lowest, self.highest, strict=True)]
         ranges.append(("interquartile range", self.lowest[2] - self.highest[0], self.highest[2] - self.lowest[0]))
         for name, low, high in ranges:
@@ -188,7 +188,7 @@ def _statistic_of_run(
     return None
 
 
-def _rounding(shown: float) -> float:
+def _max_rounding_error(shown: float) -> float:
     """Returns how far a number can be from the one that was rounded to it."""
     decimals = len(np.format_float_positional(shown).partition(".")[2])
     return max(0.501 * 10.0**-decimals, 1e-9 * abs(shown))

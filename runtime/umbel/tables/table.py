@@ -190,13 +190,13 @@ class Table:
             values |= {name: np.full(len(block.rows), np.nan) for name in absent}
             if self.settings.person:
                 values[PERSON] = persons(block.cells[self.settings.person], block.rows)
-            with _storing():
+            with _translate_storage_errors():
                 self._store.append(values, len(block.rows))
         self.persons = len(persons)
         marks.check(numeric)
         if not self.settings.all_records and not find_snapshot_types(self.path):  # a query's rows are all records
             totals.check()
-        with _storing():
+        with _translate_storage_errors():
             self._store.finish()
         counted = {"persons": f"{self.persons:,}"} if self.settings.person else {}
         in_utc = {read[name].source: None for name, converter in converters.items() if converter.clock.has_used_utc}
@@ -312,7 +312,7 @@ def marks_of(path: Path, source: TableFile, settings: TableSettings, numeric: Se
 
 
 @contextlib.contextmanager
-def _storing() -> Iterator[None]:
+def _translate_storage_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:

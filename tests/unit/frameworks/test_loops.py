@@ -13,7 +13,7 @@ from contexts import make_context
 import umbel
 from umbel.sdk.context import call_of
 from umbel.sdk.step_counter import StepCounter, TimeUp
-from umbel.simulation.one_by_one import _limited
+from umbel.simulation.one_by_one import _step_limited_counter
 
 from .silo import Silo, Steps, all_done
 
@@ -300,7 +300,7 @@ def begins_again(batches, step):
 @pytest.mark.parametrize(("shape", "steps"), [(begins_again, 5), (plain, 5), (own_epochs, 15)])
 def test_a_simulated_straggler_gets_its_share_of_the_steps_once(shape, steps):
     silo = Silo(with_sklearn(shape))
-    silo.app.fit(silo.model, silo.context(counter=(counter := _limited(0.5))))
+    silo.app.fit(silo.model, silo.context(counter=(counter := _step_limited_counter(0.5))))
     assert counter.done == steps
 
 

@@ -57,8 +57,8 @@ class Keys:
 
 
 def new_keys() -> Keys:
-    made = pki.Authority.generate()
-    return Keys(made.bundle, made.key_pem)
+    authority = pki.Authority.generate()
+    return Keys(authority.bundle, authority.key_pem)
 
 
 def keys_of(secret: Object) -> Keys:
@@ -68,19 +68,19 @@ def keys_of(secret: Object) -> Keys:
         ValueError: The Secret is invalid. The message says what is wrong and how to fix it.
     """
     data = secret.get("data") or {}
-    said = (secret.get("metadata") or {}).get("annotations") or {}
+    annotations = (secret.get("metadata") or {}).get("annotations") or {}
     try:
         bundle = b64decode(data[BUNDLE])
         key = b64decode(data[KEY])
-        phase = said.get(PHASE, "Settled")
-        since = seconds(said[SINCE]) if SINCE in said else 0.0
-        found = Keys(bundle, key, b64decode(data.get(NEXT_KEY) or ""), "Settled", since)
-        found.ca()
+        phase = annotations.get(PHASE, "Settled")
+        since = seconds(annotations[SINCE]) if SINCE in annotations else 0.0
+        keys = Keys(bundle, key, b64decode(data.get(NEXT_KEY) or ""), "Settled", since)
+        keys.ca()
         if phase == "Settled":
-            return found
-        if phase not in ("Trusting", "Signing") or (phase == "Trusting" and not found.next_key):
+            return keys
+        if phase not in ("Trusting", "Signing") or (phase == "Trusting" and not keys.next_key):
             raise ValueError(f"annotation {PHASE}: {phase} is not a phase that a rotation can continue from")
-        return replace(found, phase=phase, overlap=float(said.get(OVERLAP, OVERLAP_SECONDS)))
+        return replace(keys, phase=phase, overlap=float(annotations.get(OVERLAP, OVERLAP_SECONDS)))
     except (KeyError, ValueError, binascii.Error) as error:
         raise ValueError(f"Secret {CA_SECRET}: {error}; restore it with `umbel hub ca restore`") from None
 
@@ -97,7 +97,7 @@ def holds_another_key(secret: Object, keys: Keys) -> bool:
 def secret_of(keys: Keys, namespace: str) -> dict[str, Any]:
     """Returns the Secret. As the body of a merge patch it also removes the fields that it does not need."""
     settled = keys.phase == "Settled"
-    said = {PHASE: keys.phase, SINCE: timestamp(keys.since), OVERLAP: str(keys.overlap)}
+    annotations = {PHASE: keys.phase, SINCE: timestamp(keys.since), OVERLAP: str(keys.overlap)}
     data = {BUNDLE: keys.bundle, KEY: keys.key, NEXT_KEY: keys.next_key}
     return {
         "apiVersion": "v1",
@@ -106,7 +106,7 @@ def secret_of(keys: Keys, namespace: str) -> dict[str, Any]:
             "name": CA_SECRET,
             "namespace": namespace,
             "labels": {names.MANAGED_BY: "umbel"},
-            "annotations": {name: None if settled else text for name, text in said.items()},
+            "annotations": {name: None if settled else text for name, text in annotations.items()},
         },
         "data": {name: b64encode(pem).decode() if pem else None for name, pem in data.items()},
     }

@@ -81,9 +81,9 @@ class JobCache:
             self.staleness.objects_changed()
         self.staleness.mark_read(stale, now)
         for namespace, name in known if stale.clients is None else stale.clients:
-            found = observed.clients.get(name)
-            if found is not None:
-                self.staleness.client_read((namespace, name), resource_version(found))
+            client = observed.clients.get(name)
+            if client is not None:
+                self.staleness.client_read((namespace, name), resource_version(client))
             else:
                 self.staleness.client_missing((namespace, name))
 

@@ -66,9 +66,9 @@ class Directory:
 
     def _note_key(self, silo: str, secret: Object | None) -> None:
         self._keys.pop(silo, None)
-        found = decisions.invitation(secret)
-        if found is not None and found.key:
-            key = load_pem_public_key(found.key.encode())
+        invitation = decisions.invitation(secret)
+        if invitation is not None and invitation.key:
+            key = load_pem_public_key(invitation.key.encode())
             if isinstance(key, ec.EllipticCurvePublicKey):
                 self._keys[silo] = key
 

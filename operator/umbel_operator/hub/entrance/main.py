@@ -110,7 +110,7 @@ async def accepting(runner: web.AppRunner, address: Address, context: ssl.SSLCon
             await stop()
 
 
-def _load(context: ssl.SSLContext, folder: Path) -> bool:
+def _load_certificate(context: ssl.SSLContext, folder: Path) -> bool:
     """Returns False, and leaves the context as it is, if the folder has no usable certificate."""
     try:
         for each in (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), context):  # a failure would spoil the context
@@ -125,8 +125,8 @@ async def _follow_certificate(context: ssl.SSLContext, folder: Path, certified: 
     """Loads the certificate, and again when it was renewed. Open connections go on."""
     loaded: object = ""
     while True:
-        found = stamp(folder / "tls.crt")
-        if found != loaded and _load(context, folder):
-            loaded = found
+        current_stamp = stamp(folder / "tls.crt")
+        if current_stamp != loaded and _load_certificate(context, folder):
+            loaded = current_stamp
             certified.set()
         await asyncio.sleep(CERTIFICATE_SECONDS)

@@ -183,11 +183,13 @@ class EntranceService:
         self._open: dict[str, dict[asyncio.Task[None], Permit]] = {}  # by silo
         self._warn = logs.BoundedWarnings().warning
         self._warn_of_target = logs.BoundedWarnings().warning
-        self._asked = Counter("fl_entrance_requests", "Requests for a tunnel.", ["outcome"], registry=registry)
+        self._request_counter = Counter(
+            "fl_entrance_requests", "Requests for a tunnel.", ["outcome"], registry=registry
+        )
         self._tunnels = Gauge("fl_entrance_tunnels", "Open tunnels.", ["target"], registry=registry)
         self._bytes = Counter("fl_entrance_bytes", "Bytes in both directions.", ["target"], registry=registry)
         for outcome in OUTCOMES:
-            self._asked.labels(outcome)
+            self._request_counter.labels(outcome)
         for target in (protocol.JOIN, protocol.API, SERVER):
             self._tunnels.labels(target)
             self._bytes.labels(target)
@@ -242,15 +244,16 @@ class EntranceService:
         return socket
 
     def _note_refusal(self, reason: str, origin: str) -> None:
-        self._asked.labels(reason).inc()
+        self._request_counter.labels(reason).inc()
         if reason != protocol.UNREACHABLE:  # not the caller's fault
             self._warn("a caller was refused", reason=reason, address=origin)
 
     def _address_of(self, http: web.Request) -> str:
         """Only the last entries of the header count, because a caller can send it with any others."""
         forwarded = ",".join(http.headers.getall(aiohttp.hdrs.X_FORWARDED_FOR, ())).split(",")
-        told = forwarded[-self._proxies].strip() if 0 < self._proxies <= len(forwarded) else ""
-        return caller_address(told[:64] or http.remote or "")  # Azure adds the port, which differs each time
+        forwarded_address = forwarded[-self._proxies].strip() if 0 < self._proxies <= len(forwarded) else ""
+        # Azure adds the port, which differs each time.
+        return caller_address(forwarded_address[:64] or http.remote or "")
 
     async def _admit(self, socket: web.WebSocketResponse, origin: str) -> Permit:
         """Challenges the caller, and authorizes its request. A stranger does not learn which silos or jobs exist.
@@ -277,8 +280,8 @@ class EntranceService:
             return Permit(caller, silo, key if silo else None, request.target, address)
         if silo:
             raise TunnelRefused(protocol.UNKNOWN_TARGET, "no job of this silo has a server of that name")
-        words = "the hub knows no silo with this key; if it was removed or invited again, join with a new bundle"
-        raise TunnelRefused(protocol.NOT_JOINED, words)
+        message = "the hub knows no silo with this key; if it was removed or invited again, join with a new bundle"
+        raise TunnelRefused(protocol.NOT_JOINED, message)
 
     async def _serve(self, socket: web.WebSocketResponse, permit: Permit) -> None:
         """Runs a tunnel until it ends or is cancelled. A tunnel to the join service lasts at most JOIN_SECONDS.
@@ -309,13 +312,17 @@ class EntranceService:
         except OSError as error:
             if kind != SERVER:  # clients try again and again while their server starts
                 self._warn_of_target("a target is not reached", name=kind, error=str(error) or "no answer")
-            what = {protocol.JOIN: "the join service", protocol.API: "the API server", SERVER: "the job's server"}[kind]
+            target_name = {
+                protocol.JOIN: "the join service",
+                protocol.API: "the API server",
+                SERVER: "the job's server",
+            }[kind]
             raise TunnelRefused(
-                protocol.UNREACHABLE, f"the entrance does not reach {what}, which may be starting"
+                protocol.UNREACHABLE, f"the entrance does not reach {target_name}, which may be starting"
             ) from None
         try:
             await socket.send_str(TunnelVerdict(refused="").model_dump_json())
-            self._asked.labels(OPENED).inc()
+            self._request_counter.labels(OPENED).inc()
             with self._tunnels.labels(kind).track_inprogress():
                 await carry.carry(socket, streams, self._bytes.labels(kind).inc)
         finally:

@@ -58,13 +58,13 @@ class JoinApi:
             certificate: The caller's certificate, as DER.
             namespace: The operator's namespace.
         """
-        found = await self._kube.get(SILO, silo)
-        if found is None:
+        silo_object = await self._kube.get(SILO, silo)
+        if silo_object is None:
             ca = await self._kube.get(SECRET, CA_SECRET, namespace)
             refused = decisions.not_restored(certificate, ca)
             if refused is not None:
                 return refused
-        return decisions.renew(found, decisions.invitation(await self._secret(silo)), key)
+        return decisions.renew(silo_object, decisions.invitation(await self._secret(silo)), key)
 
     async def kubeconfig(self, silo: str, *, through_entrance: bool = False) -> str:
         """Returns a kubeconfig with a new token for the silo's account, which is valid for 24 hours. The entrance leads
@@ -99,17 +99,17 @@ class JoinApi:
         Args:
             fresh: Whether a new invitation was used, which withdraws warnings about the previous invitation.
         """
-        found = await self._kube.get(SILO, silo)
-        if found is None:
+        silo_object = await self._kube.get(SILO, silo)
+        if silo_object is None:
             return
-        before = (found.get("status") or {}).get("conditions") or []
+        before = (silo_object.get("status") or {}).get("conditions") or []
         kept = {
             c.type: c for c in (Condition(*_condition_fields(before, t)) for t in (JOINED, REUSED) if find(before, t))
         }
         if fresh and REUSED in kept:
             kept[REUSED] = Condition(REUSED, "False", "InvitedAnew", "the silo has joined by another invitation since")
-        now = {**kept, condition.type: condition}
-        merged = merge(before, now.values(), found["metadata"].get("generation", 0), time.time())
+        updated = {**kept, condition.type: condition}
+        merged = merge(before, updated.values(), silo_object["metadata"].get("generation", 0), time.time())
         if all(find(before, entry["type"]) == entry for entry in merged):
             return
         body = {"apiVersion": SILO.api_version, "kind": SILO.kind, "metadata": {"name": silo}}
@@ -118,8 +118,8 @@ class JoinApi:
     async def _report_reuse(self, silo: str) -> None:
         message = "a token that another agent had used was used again: the bundle may be in the wrong hands"
         await self._write_condition(silo, Condition(REUSED, "True", "UsedTokenPresented", message))
-        found = await self._kube.get(SILO, silo)
-        if found is None:
+        silo_object = await self._kube.get(SILO, silo)
+        if silo_object is None:
             return
         now = time.time()
         event: dict[str, Any] = {
@@ -130,7 +130,7 @@ class JoinApi:
                 "apiVersion": SILO.api_version,
                 "kind": SILO.kind,
                 "name": silo,
-                "uid": found["metadata"]["uid"],
+                "uid": silo_object["metadata"]["uid"],
             },
             "type": "Warning",
             "reason": "UsedTokenPresented",

@@ -132,8 +132,8 @@ def renew(silo: Object | None, invited: JoinInvitation | None, key: str) -> Join
     if silo is None or "deletionTimestamp" in silo["metadata"]:
         return JoinRefused(410, joining.REMOVED, f"the silo was removed from the hub; to take part again, {AGAIN}")
     if invited is None:  # not a removal: after that answer an agent removes its clients and its key
-        words = f"the hub cannot read which agent has joined for the silo, in its Secret {SECRET}; {AGAIN}"
-        return JoinRefused(503, joining.UNAVAILABLE, words)
+        message = f"the hub cannot read which agent has joined for the silo, in its Secret {SECRET}; {AGAIN}"
+        return JoinRefused(503, joining.UNAVAILABLE, message)
     if invited.key != key:
         why = "another agent has joined in its place" if invited.key else "it was removed, and has been invited again"
         return JoinRefused(410, joining.REMOVED, f"this agent no longer represents the silo: {why}")
@@ -146,8 +146,8 @@ def not_restored(certificate: bytes, ca: Object | None) -> JoinRefused | None:
     issued = (x509.load_der_x509_certificate(certificate).not_valid_before_utc + CLOCK_SKEW).timestamp()
     if ca is not None and issued >= seconds(ca["metadata"]["creationTimestamp"]):
         return None
-    words = f"the hub was reinstalled and does not know this silo; wait for `umbel hub restore`, or {AGAIN}"
-    return JoinRefused(503, joining.UNAVAILABLE, words)
+    message = f"the hub was reinstalled and does not know this silo; wait for `umbel hub restore`, or {AGAIN}"
+    return JoinRefused(503, joining.UNAVAILABLE, message)
 
 
 def caller(certificate: bytes | None, trust_domain: str) -> tuple[str, str] | JoinRefused:
@@ -172,8 +172,8 @@ def fields(body: object, wanted: Mapping[str, int]) -> dict[str, str] | JoinRefu
         return JoinRefused(400, joining.REQUEST_NOT_VALID, f"send a JSON object with the fields {', '.join(wanted)}")
     for name, limit in wanted.items():
         if not isinstance(body[name], str) or not 0 < len(body[name]) <= limit:
-            words = f"{name}: must be a text of at most {limit} characters"
-            return JoinRefused(400, joining.REQUEST_NOT_VALID, words)
+            message = f"{name}: must be a text of at most {limit} characters"
+            return JoinRefused(400, joining.REQUEST_NOT_VALID, message)
     return {name: body[name] for name in wanted}
 
 

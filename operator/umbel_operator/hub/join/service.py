@@ -50,9 +50,11 @@ class JoinService:
         self._ca = ca
         self._settings = settings
         self._limits = RateLimits(now=time.monotonic())
-        self._asked = Counter("fl_join_requests", "Requests to join or renew.", ["outcome"], registry=registry)
+        self._request_counter = Counter(
+            "fl_join_requests", "Requests to join or renew.", ["outcome"], registry=registry
+        )
         for outcome in OUTCOMES:
-            self._asked.labels(outcome)
+            self._request_counter.labels(outcome)
 
     async def run(self, listening: socket.socket, *, for_entrance: bool = False) -> None:
         """Serves requests until cancelled.
@@ -89,7 +91,7 @@ class JoinService:
 
     async def _join(self, http: web.Request) -> web.Response:
         async def answer() -> web.Response | JoinRefused:
-            given = decisions.fields(await _body(http), FIELDS)
+            given = decisions.fields(await _read_json_body(http), FIELDS)
             if isinstance(given, JoinRefused):
                 return given
             silo = given["silo"]
@@ -103,7 +105,7 @@ class JoinService:
             granted = await self._grants.join(silo, given["token"], key)
             return granted if isinstance(granted, JoinRefused) else await self._access_response(http, silo, granted)
 
-        return await self._respond(_address(http), JOINED, answer)
+        return await self._respond(_caller_address(http), JOINED, answer)
 
     async def _renew(self, http: web.Request) -> web.Response:
         tls = http.transport.get_extra_info("ssl_object") if http.transport else None
@@ -118,7 +120,7 @@ class JoinService:
             return granted if isinstance(granted, JoinRefused) else await self._access_response(http, silo, granted)
 
         # Behind a balancer, all silos may seem to have one address.
-        who = _address(http) if isinstance(caller, JoinRefused) else f"silo {caller[0]}"
+        who = _caller_address(http) if isinstance(caller, JoinRefused) else f"silo {caller[0]}"
         return await self._respond(who, RENEWED, answer)
 
     async def _access_response(self, http: web.Request, silo: str, granted: JoinGranted) -> web.Response:
@@ -141,21 +143,25 @@ class JoinService:
             outcome: The metric label for a successful request.
         """
         if who is not None and not self._limits.admit(who, time.monotonic()):
-            said: web.Response | JoinRefused = JoinRefused(429, joining.THROTTLED, "too many requests; wait a minute")
+            response: web.Response | JoinRefused = JoinRefused(
+                429, joining.THROTTLED, "too many requests; wait a minute"
+            )
         else:
             try:
-                said = await answer()
+                response = await answer()
             except (ApiError, AccessError) as error:
                 logs.warning("a silo's request could not be answered", error=str(error))
-                said = JoinRefused(503, joining.UNAVAILABLE, "the hub cannot reach its own API now; try again later")
-        self._asked.labels(said.reason if isinstance(said, JoinRefused) else outcome).inc()
-        if isinstance(said, web.Response):
-            return said
-        logs.info("a silo's request was refused", reason=said.reason)
-        return web.json_response({"reason": said.reason, "message": said.message}, status=said.status)
+                response = JoinRefused(
+                    503, joining.UNAVAILABLE, "the hub cannot reach its own API now; try again later"
+                )
+        self._request_counter.labels(response.reason if isinstance(response, JoinRefused) else outcome).inc()
+        if isinstance(response, web.Response):
+            return response
+        logs.info("a silo's request was refused", reason=response.reason)
+        return web.json_response({"reason": response.reason, "message": response.message}, status=response.status)
 
 
-def _address(http: web.Request) -> str | None:
+def _caller_address(http: web.Request) -> str | None:
     return None if http.app[THROUGH_ENTRANCE] else http.remote or ""
 
 
@@ -171,7 +177,7 @@ async def _one_request(request: web.Request, handler: Handler) -> web.StreamResp
     return response
 
 
-async def _body(http: web.Request) -> object:
+async def _read_json_body(http: web.Request) -> object:
     """Returns None for a body that is too long, arrives too slowly or is not JSON."""
     try:
         async with asyncio.timeout(BODY_SECONDS):

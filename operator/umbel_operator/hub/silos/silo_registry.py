@@ -65,7 +65,7 @@ class SiloRegistry:
             elif change == "DELETED":
                 self._silos.pop(item["metadata"]["name"], None)
             else:
-                self._silos[item["metadata"]["name"]] = _trimmed(item)
+                self._silos[item["metadata"]["name"]] = _trim_object(item)
             if change != "LISTED":  # a list is followed by SYNCED
                 self._update(time.time())
             self._changed.set()
@@ -89,7 +89,7 @@ class SiloRegistry:
         fresh = {}
         for name, item in self._silos.items():
             try:
-                fresh[name] = _silo(item, self._lease(name), now)
+                fresh[name] = _build_silo_state(item, self._lease(name), now)
             except Exception:  # a bad Silo or Lease must not stop the others
                 logs.error("fault", trace=True, silo=name)
         changed = {name for name in fresh.keys() | self._known.keys() if fresh.get(name) != self._known.get(name)}
@@ -127,10 +127,10 @@ class SiloRegistry:
             stored = await self._kube.apply_status(body, manager=names.HUB_MANAGER)
             # What the watch has reported meanwhile may be newer than this answer, and would not be reported again.
             if before is not None and self._silos.get(name) is before:
-                self._silos[name] = _trimmed(stored)
+                self._silos[name] = _trim_object(stored)
 
 
-def _trimmed(item: Object) -> Object:
+def _trim_object(item: Object) -> Object:
     meta = {
         key: item["metadata"][key] for key in ("name", "generation", "labels", "annotations") if key in item["metadata"]
     }
@@ -148,7 +148,7 @@ def _last_heartbeat(lease: Object | None) -> float | None:
     return seconds(renewed) if renewed else None
 
 
-def _silo(item: Object, lease: Object | None, now: float) -> SiloState:
+def _build_silo_state(item: Object, lease: Object | None, now: float) -> SiloState:
     spec = item["spec"]
     heartbeat = _last_heartbeat(lease)
     report = reports.report(lease)
@@ -173,12 +173,12 @@ def status(item: Object, lease: Object | None, now: float) -> dict[str, Any]:
     heartbeat = _last_heartbeat(lease)
     report = reports.report(lease)
     generation = item["metadata"].get("generation", 0)
-    merged = merge(before.get("conditions") or (), [_ready(item, heartbeat, now)], generation, now)
+    merged = merge(before.get("conditions") or (), [_ready_condition(item, heartbeat, now)], generation, now)
     after: dict[str, Any] = {"conditions": merged}
     for name, key in (("backend", "backend"), ("agentVersion", "version")):
-        said = reports.text(report, key)
-        if said is not None:
-            after[name] = said
+        reported_text = reports.text(report, key)
+        if reported_text is not None:
+            after[name] = reported_text
     datasets = reports.datasets(report)
     if datasets is not None:
         after["datasets"] = list(datasets)
@@ -190,7 +190,7 @@ def status(item: Object, lease: Object | None, now: float) -> dict[str, Any]:
     return after
 
 
-def _ready(item: Object, heartbeat: float | None, now: float) -> Condition:
+def _ready_condition(item: Object, heartbeat: float | None, now: float) -> Condition:
     if item["spec"].get("suspend"):
         return Condition("Ready", "False", "Suspended", "spec.suspend is set")
     invited = (item["metadata"].get("annotations") or {}).get(names.INVITED_UNTIL)

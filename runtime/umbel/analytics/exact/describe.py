@@ -48,7 +48,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     earlier = ctx.state.get(TABLES, {})
     tables = LinkedTables(least, earlier.get(population, ()))
     result["columns"] = [
-        _column(ctx, layout, tables, name=name, found=found, numbers=numbers.get(name), percents=percents)
+        _summarize_column(ctx, layout, tables, name=name, found=found, numbers=numbers.get(name), percents=percents)
         for name in analysis.described(step)
     ]
     for column in result["columns"] if step.by else ():
@@ -112,7 +112,7 @@ def _has_two_values(rows: int, sharing: int, mode: tuple[float, float], mean: fl
     return sharing < rows and any(mode[0] - slack <= value < mode[1] for value in (mean - furthest, mean + furthest))
 
 
-def _column(
+def _summarize_column(
     ctx: ProgramContext,
     layout: AnswerLayout,
     tables: LinkedTables,

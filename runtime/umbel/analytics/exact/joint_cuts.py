@@ -123,8 +123,12 @@ def joint_cuts(
     ends = np.array(sorted({*times, *published_times(earlier.values())}), np.float64)
     groups = np.zeros((1, 0), np.int64)
     for count in range(1, len(steps) + 1):  # one step at a time, because most combinations of groups do not occur
-        asked = {"steps": steps[:count], "units": units[:count], "times": ends.tolist() if count == len(steps) else []}
-        counts = silos.sum("joint_counts", **asked, groups=groups.tolist())["counts"]
+        payload = {
+            "steps": steps[:count],
+            "units": units[:count],
+            "times": ends.tolist() if count == len(steps) else [],
+        }
+        counts = silos.sum("joint_counts", **payload, groups=groups.tolist())["counts"]
         occurs = counts.sum(axis=(2, 3)) > 0
         occurs[0, 0] = True  # the rows that no step so far uses, which are not counted
         combination, last = np.nonzero(occurs)
@@ -136,7 +140,7 @@ def joint_cuts(
     for step, result in enumerate(earlier.values()):
         for group, curve in enumerate(result["curves"]):
             if curve["rows"]:
-                _record(joint, step, group, curve)
+                _record_cuts(joint, step, group, curve)
     return joint
 
 
@@ -144,7 +148,7 @@ def _estimates(curve: Result) -> list[Result]:
     return [point for point in (*curve["points"], *curve.get("times", ())) if point["survival"] is not None]
 
 
-def _record(joint: JointCuts, step: int, group: int, curve: Result) -> None:
+def _record_cuts(joint: JointCuts, step: int, group: int, curve: Result) -> None:
     joint.add_size(group, step)
     if curve["events"] is not None:
         joint.add(group, EVENT, math.inf, step)

@@ -36,39 +36,41 @@ CUTS = "cuts"  # in the program's state: where the curves so far cut their rows
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = GlmSpec(analysis, step)
-    found = silos.sum("glm_survey", step=index)
+    survey = silos.sum("glm_survey", step=index)
     result = summarize_basis(
-        silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept)
+        silos, ctx, index, survey, rows_needed(model.design, ctx.min_examples, intercept=model.intercept)
     )
-    check_response(model, found, ctx.min_examples)
-    parameters = choose_parameters(model.design, found, ctx.min_examples)
-    exact = fit_glm(silos, index, model, found, parameters)
-    mean = float(found["response"] / found["weight"])
+    check_response(model, survey, ctx.min_examples)
+    parameters = choose_parameters(model.design, survey, ctx.min_examples)
+    exact = fit_glm(silos, index, model, survey, parameters)
+    mean = float(survey["response"] / survey["weight"])
     magnitude = max(abs(mean), exact.result["dispersion"] ** 0.5) or 1
     check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples, (mean, magnitude))
     with checking(result):
         check.terms(weighted=bool(step.weights))
         check.outcome(str(model.response))
     result |= exact.result
-    return result | measure_fit(silos, index, model, result=result, mean=center_of(found), min_count=ctx.min_examples)
+    return result | measure_fit(silos, index, model, result=result, mean=center_of(survey), min_count=ctx.min_examples)
 
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
-    found = silos.sum("survival_rows", step=index)
-    result = summarize_basis(silos, ctx, index, found)
-    grid, counts = count_by_time(silos, index, step, found, ctx.min_examples)
+    row_sums = silos.sum("survival_rows", step=index)
+    result = summarize_basis(silos, ctx, index, row_sums)
+    grid, counts = count_by_time(silos, index, step, row_sums, ctx.min_examples)
     result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
-    result |= _curves(silos, ctx, analysis, index=index, counts=counts, grid=grid)
+    result |= _publishable_curves(silos, ctx, analysis, index=index, counts=counts, grid=grid)
     result["logRank"] = log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
     result["cox"] = (
-        _cox(silos, ctx, analysis, index=index, step=step, totals=counts.sum(axis=(0, 2))) if step.formula else None
+        _fit_cox_model(silos, ctx, analysis, index=index, step=step, totals=counts.sum(axis=(0, 2)))
+        if step.formula
+        else None
     )
     if result["cox"] and any(curve["events"] is None for curve in result["curves"]):
         result["cox"]["events"] = None
     return result
 
 
-def _curves(
+def _publishable_curves(
     silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, counts: Counts, grid: TimeGrid
 ) -> dict[str, Any]:
     """Returns ``curves`` that reveal no small count together with earlier ones. A repeated one comes out as before."""
@@ -76,7 +78,12 @@ def _curves(
     step = steps[index]
     least = ctx.min_examples
     related = {at: other for at, other in steps.items() if (other.time, other.event) == (step.time, step.event)}
-    settings = {at: json.dumps([it.where, it.by, it.times, it.resolution, it.interval]) for at, it in related.items()}
+    settings = {
+        at: json.dumps(
+            [related_step.where, related_step.by, related_step.times, related_step.resolution, related_step.interval]
+        )
+        for at, related_step in related.items()
+    }
     if least == 1 or len(set(settings.values())) == 1:
         related = {}
     done = ctx.state.get("steps", ())
@@ -104,7 +111,7 @@ def _curves(
     return result | {"curves": [{"level": level} | curve for level, curve in zip(levels, curves, strict=True)]}
 
 
-def _cox(
+def _fit_cox_model(
     silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival, totals: Counts
 ) -> dict[str, Any]:
     """Fits the Cox model.
@@ -112,12 +119,12 @@ def _cox(
     ``totals`` has the numbers of censored rows and of events in the curves. The model's own number of events is
     suppressed if it differs from them by only a few.
     """
-    found = silos.sum("cox_survey", step=index)
+    survey = silos.sum("cox_survey", step=index)
     design = design_of(analysis, step)
-    events = int(found["events"])
-    result = summarize_basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
+    events = int(survey["events"])
+    result = summarize_basis(silos, ctx, index, survey, rows_needed(design, ctx.min_examples, intercept=False))
     check_events(events, ctx.min_examples)
-    exact = fit_cox(silos, index, step, design, choose_parameters(design, found, ctx.min_examples))
+    exact = fit_cox(silos, index, step, design, choose_parameters(design, survey, ctx.min_examples))
     with checking(result):
         check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples)
         check.terms(weighted=bool(step.weights))

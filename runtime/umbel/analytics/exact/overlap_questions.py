@@ -74,9 +74,13 @@ class OverlapQuestions(SurvivalQuestions):
         takes_part = [ctx.cache["curves", index] for index in steps]
         names = (name for step in curves for name in (step.time, step.event, step.by, *filter_columns(step)) if name)
         for batch in table_of(ctx).batches(dict.fromkeys(names)):
-            found = np.where(takes_part, np.column_stack([_groups_in(analysis, step, batch) for step in curves]), -1)
-            used = (found >= 0).any(axis=1)
-            line = np.array([lines.get(tuple(row), -1) for row in found[used, :-1].tolist()], np.int64)
+            row_groups = np.where(
+                takes_part, np.column_stack([_groups_in(analysis, step, batch) for step in curves]), -1
+            )
+            used = (row_groups >= 0).any(axis=1)
+            line = np.array([lines.get(tuple(row), -1) for row in row_groups[used, :-1].tolist()], np.int64)
             interval = np.searchsorted(ends, batch[own.time][used] * (1 - TIME_NOISE))
-            np.add.at(counts, (line, found[used, -1] + 1, batch[own.event][used].astype(np.int64), interval), line >= 0)
+            np.add.at(
+                counts, (line, row_groups[used, -1] + 1, batch[own.event][used].astype(np.int64), interval), line >= 0
+            )
         return {"counts": counts}

@@ -73,7 +73,7 @@ def declared(analysis: Analysis, index: int) -> Iterator[WeightedSums]:
     step = analysis.steps[index].settings
     match step:
         case Describe():
-            yield from _described(AnswerLayout(analysis, step), index)
+            yield from _sums_of_describe(AnswerLayout(analysis, step), index)
         case Glm():
             model = GlmSpec(analysis, step)
             response = model.response
@@ -131,7 +131,7 @@ def _names(*names: str | None) -> tuple[str, ...]:
     return tuple(filter(None, names))
 
 
-def _described(layout: AnswerLayout, index: int) -> Iterator[WeightedSums]:
+def _sums_of_describe(layout: AnswerLayout, index: int) -> Iterator[WeightedSums]:
     step = layout.step
     by = layout.step.by
     for name in layout.analysis.described(step):
@@ -176,11 +176,11 @@ def shown(analysis: Analysis, part: WeightedSums, result: Result) -> Floats:
             column = next(column for column in result["columns"] if column["name"] == part.column)
             chosen = [is_shown(summary or {}) for summary in (column["all"], *column.get("groups", ()))]
         case "totals":
-            chosen = [any(_has_levels(table[totals]) for table, totals in _tables(part, result))]
+            chosen = [any(_has_levels(table[totals]) for table, totals in _matching_crosstabs(part, result))]
         case "crosstab":
             lines = np.vstack([lines[1:], lines[0] - lines[1:].sum(axis=0)])  # the last is for a missing partner
             chosen = []
-            for table, totals in _tables(part, result):
+            for table, totals in _matching_crosstabs(part, result):
                 counts = zip(*table["counts"], strict=True) if totals == "rowTotals" else table["counts"]
                 chosen = list(map(_has_levels, counts))
         case "correlation":
@@ -213,13 +213,13 @@ def withhold(part: WeightedSums, result: dict[str, Any]) -> None:
     pair = sorted(_names(part.column, part.partner))
     if part.kind == "correlation":
         kind = part.kind
-        found = result["correlations"]
-        first, second = map(found["columns"].index, pair)
-        values = np.array(found["values"], np.float64)
-        found["values"] = values
+        correlations = result["correlations"]
+        first, second = map(correlations["columns"].index, pair)
+        values = np.array(correlations["values"], np.float64)
+        correlations["values"] = values
         values[first, second] = np.nan
         values[second, first] = np.nan
-    for table, totals in _tables(part, result):
+    for table, totals in _matching_crosstabs(part, result):
         table["counts"] = [[None] * len(line) for line in table["counts"]]
         if part.kind == "totals":
             table[totals] = [None] * len(table[totals])
@@ -228,7 +228,7 @@ def withhold(part: WeightedSums, result: dict[str, Any]) -> None:
         result["withheld"].append(entry)
 
 
-def _tables(part: WeightedSums, result: Result) -> Iterator[tuple[dict[str, Any], str]]:
+def _matching_crosstabs(part: WeightedSums, result: Result) -> Iterator[tuple[dict[str, Any], str]]:
     """Yields the cross tables of the part's two columns, each with the key of the totals of its own column."""
     for table in result["crosstabs"]:
         if table["counts"] and {table["rows"], table["columns"]} == {part.column, part.partner}:

@@ -77,7 +77,7 @@ def fit_glm(
     covariance = dispersion * bread @ uncenter.T if best.scores is None else bread @ best.scores @ bread.T
     if clusters:  # the correction for few clusters, as in Stata and statsmodels
         covariance *= clusters / max(clusters - 1, 1) * (rows - 1) / freedom
-    result = _about(model) | {
+    result = _describe_model(model) | {
         "references": parameters.references,
         **summarize_estimates(model.design, parameters, names, uncenter @ best.coefficients, covariance),
         **({"covariance": (covariance + covariance.T) / 2} if step.covariance else {}),
@@ -87,7 +87,7 @@ def fit_glm(
     return FittedModel(result, parameters)
 
 
-def _about(model: GlmSpec) -> dict[str, Any]:
+def _describe_model(model: GlmSpec) -> dict[str, Any]:
     return {
         "formula": model.step.formula,
         "family": model.family,

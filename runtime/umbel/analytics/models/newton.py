@@ -95,13 +95,13 @@ def maximize_likelihood(
     """
     point = first
     previous_length = np.inf
-    asked = 0
-    while asked < MAX_QUESTIONS:
+    questions_asked = 0
+    while questions_asked < MAX_QUESTIONS:
         step = inverse(point.information) @ point.gradient
         length = float(step @ point.gradient)  # squared, in standard errors at a dispersion of 1
         is_only_noise = previous_length <= length < 1e-9  # tiny steps have stopped shrinking
         # A Gaussian model's dispersion has the response's unit, so its length says nothing about convergence.
-        has_converged = asked == 2 if quadratic else length < CONVERGED or is_only_noise
+        has_converged = questions_asked == 2 if quadratic else length < CONVERGED or is_only_noise
         if has_converged:
             return point
         # Under separation the likelihood flattens: the step is short in today's errors, but long in the first ones.
@@ -113,9 +113,9 @@ def maximize_likelihood(
             raise _separation_error(step, first, names)
         previous_length = length
         # Halve the step until the deviance does not rise.
-        while asked < MAX_QUESTIONS:
+        while questions_asked < MAX_QUESTIONS:
             trial = ask(point.coefficients + step)
-            asked += 1
+            questions_asked += 1
             better = trial.deviance <= point.deviance + 1e-9 * (abs(point.deviance) + 1)
             if quadratic or (better and is_positive_definite(trial.information)):
                 point = trial

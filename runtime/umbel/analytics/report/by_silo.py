@@ -34,11 +34,11 @@ def _terms(wording: Wording, step: Json) -> tuple[list[tuple[str, Json]], str | 
     return [(terms.label(wording, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
 
 
-def _lines(entry: Json) -> list[tuple[str, Json]]:
+def _labeled_estimates(entry: Json) -> list[tuple[str, Json]]:
     return [*((row["silo"], row) for row in entry["silos"]), (ALL, entry["all"])]
 
 
-def _effect(row: Json, ratio: str | None) -> Cell:
+def _format_effect(row: Json, ratio: str | None) -> Cell:
     if row["estimate"] is not None and not row["standardError"]:
         return trim_zeros(number(row["estimate"]))
     return write_effect(row, ratio)
@@ -80,7 +80,7 @@ def tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
     for label, entry in entries:
         rows += [
             [label, "", ""],
-            *([f" {name}", count(row["rows"]), _effect(row, ratio)] for name, row in _lines(entry)),
+            *([f" {name}", count(row["rows"]), _format_effect(row, ratio)] for name, row in _labeled_estimates(entry)),
         ]
         heterogeneity = entry["heterogeneity"]
         if heterogeneity:
@@ -114,14 +114,16 @@ def forests(wording: Wording, step: Json) -> Iterator[ReportFigure]:
                 note = " ".join([note, *_warn_if_borderline(label, heterogeneity), OF_ROUNDED])
             if any(row["estimate"] is None for row in entry["silos"]):
                 note += f" {_why_hidden(wording, step, kind)}"
-            note = " ".join([note, *describe_rounding(_effect(row, ratio) for _, row in _lines(entry))])
+            note = " ".join(
+                [note, *describe_rounding(_format_effect(row, ratio) for _, row in _labeled_estimates(entry))]
+            )
             height = LINE * (len(entry["silos"]) + 2) + 24
-            body = list(_forest(entry, ratio, kind))
+            body = list(_draw_forest_plot(entry, ratio, kind))
             yield ReportFigure(f"By silo, {label}", WIDE, height, body, note=note, context=context)
 
 
-def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
-    lines = _lines(entry)
+def _draw_forest_plot(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
+    lines = _labeled_estimates(entry)
     bottom = LINE * (len(entry["silos"]) + 2)
     ends = [row[key] for _, row in lines for key in ("estimate", "low", "high") if row[key] is not None]
     x, axis = effect_axis(ends, ratio, bottom, has_null=kind != "mean")
@@ -134,7 +136,7 @@ def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
     for index, (name, row) in enumerate(lines):
         y = LINE * (index + 1.5)
         yield text(0, y + 4, name, anchor="start", css="ink")
-        yield text(WIDE - 90, y + 4, str(_effect(row, ratio)), "end", "ink")
+        yield text(WIDE - 90, y + 4, str(_format_effect(row, ratio)), "end", "ink")
         yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
         if row["estimate"] is None:
             continue

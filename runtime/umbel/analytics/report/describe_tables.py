@@ -27,7 +27,7 @@ def tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
     if correlations:
         names = [wording.label(name) for name in correlations["columns"]]
         max_error = correlations.get("maxError", 0)
-        cells = [[_correlation(cell, max_error) for cell in row] for row in correlations["values"]]
+        cells = [[_correlation_cell(cell, max_error) for cell in row] for row in correlations["values"]]
         rows = [[name, *row] for name, row in zip(names, cells, strict=True)]
         yield ReportTable.from_cells(
             "Correlations",
@@ -37,7 +37,7 @@ def tables(wording: Wording, step: Json) -> Iterator[ReportTable]:
         )
 
 
-def _correlation(value: float | None, max_error: float) -> Cell:
+def _correlation_cell(value: float | None, max_error: float) -> Cell:
     if value is None:
         return ABSENT
     if not max_error:
@@ -53,12 +53,12 @@ def _table_one(wording: Wording, step: Json) -> ReportTable:
     notes = []
     for column in step["columns"]:
         label = wording.label(column["name"])
-        rows.append([label, *[""] * len(sizes), *_comparison(wording, column)])
+        rows.append([label, *[""] * len(sizes), *_comparison_cells(wording, column)])
         if column["all"] is None:
             rows.append([" not released", *[ABSENT] * len(sizes)])
             notes.append(f"{label}: too few silos ({column['silos']}) have {wording.silo_minimum} values or more.")
             continue
-        rows += _lines(wording, column, sizes)
+        rows += _rows_for_column(wording, column, sizes)
         if column["silos"] < step["silos"]:
             withheld = (
                 f"; a silo's values count as missing if it has fewer than {wording.silo_minimum}"
@@ -85,7 +85,7 @@ def _table_one(wording: Wording, step: Json) -> ReportTable:
     return ReportTable.from_cells(title, head, rows, [*wording.signs(rows), *notes, *_comparison_notes(wording, step)])
 
 
-def _comparison(wording: Wording, column: Json) -> Iterator[Cell]:
+def _comparison_cells(wording: Wording, column: Json) -> Iterator[Cell]:
     """Yields the standardized difference and the p-value, if the result has them."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     hidden = any(None in (group["count"], *group.get("counts", [group.get("mean")])) for group in groups)
@@ -140,13 +140,13 @@ def _comparison_notes(wording: Wording, step: Json) -> Iterator[str]:
         yield f"An expected count {verb} below {MIN_EXPECTED}, so p is unreliable for {', '.join(sparse)}."
 
 
-def _lines(wording: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[Cell]]:
+def _rows_for_column(wording: Wording, column: Json, sizes: list[int | None]) -> Iterator[list[Cell]]:
     summaries = [column["all"], *column.get("groups", ())]
     totals = list(zip(summaries, sizes, strict=True))
     for index, level in enumerate(column.get("levels", ())):
-        yield [f" {level}", *(_level(wording, summary, index, total) for summary, total in totals)]
+        yield [f" {level}", *(_level_cell(wording, summary, index, total) for summary, total in totals)]
     if "levels" not in column:
-        by_group = _statistics(wording.label(column["name"]), summaries)
+        by_group = _statistic_cells(wording.label(column["name"]), summaries)
         for name in by_group[0] or [MOMENTS]:
             absent = [ABSENT if summary["count"] == 0 else HIDDEN for summary in summaries]
             cells = [group.get(name, placeholder) for group, placeholder in zip(by_group, absent, strict=True)]
@@ -156,7 +156,7 @@ def _lines(wording: Wording, column: Json, sizes: list[int | None]) -> Iterator[
         yield [" missing", *(_count_cell(wording, summary, summary["missing"], total) for summary, total in totals)]
 
 
-def _level(wording: Wording, summary: Json, index: int, total: int | None) -> Cell:
+def _level_cell(wording: Wording, summary: Json, index: int, total: int | None) -> Cell:
     if "shares" not in summary or summary["count"] == 0:
         cells = [cell for cell in (*summary["counts"], summary["missing"]) if cell != 0]
         if wording.is_rounded and summary["counts"][index] and len(cells) == 1:  # the other cells' 0 is exact
@@ -185,7 +185,7 @@ def _count_cell(wording: Wording, summary: Json, value: int | None, total: int |
     return replace(percent, text=f"{value:,} ({percent})")
 
 
-def _statistics(label: str, summaries: Sequence[Json]) -> list[dict[str, Cell]]:
+def _statistic_cells(label: str, summaries: Sequence[Json]) -> list[dict[str, Cell]]:
     """Returns the cells of a numeric column, for all rows and for each group, by the names of their lines."""
     steps = [summary["step"] for summary in summaries if summary.get("step")]
     if not steps:
@@ -216,7 +216,7 @@ def _exact_statistics(summary: Json, deviation: float | None) -> dict[str, Cell]
         return {}
     deviation = min(filter(None, (deviation, summary["std"])), default=None)  # a group's can be far smaller
     cells: dict[str, Cell] = {MOMENTS: f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})"}
-    texts = {entry["percent"]: _percentile(entry, deviation) for entry in summary.get("percentiles", ())}
+    texts = {entry["percent"]: _format_percentile(entry, deviation) for entry in summary.get("percentiles", ())}
     for name, template, percents in _percentile_lines(summary):
         cells[name] = template.format(*(texts[percent] for percent in percents))
     return cells
@@ -245,7 +245,7 @@ def _rounded_statistics(subject: str, summary: Json, mean_place: int, percentile
     return cells
 
 
-def _percentile(entry: Json, deviation: float | None) -> str:
+def _format_percentile(entry: Json, deviation: float | None) -> str:
     """Writes the estimate of an exact result, or else the one bound that it has."""
     for key, sign, at_zero in (("value", "", "0"), ("high", "<", "≤0"), ("low", "≥", ">0")):
         if entry[key] == ABOVE_ZERO:

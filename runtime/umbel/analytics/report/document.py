@@ -48,19 +48,21 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
 
 def step_section(wording: Wording, number: int, step: Json) -> str:
     if "failed" in step:
-        return parts.section(wording.heading(number, step), note="", figures=[]) + _note(wording.basis(step))
+        return parts.section(wording.heading(number, step), note="", figures=[]) + _render_note(wording.basis(step))
     shown = [part for part in _pooled_exhibits(wording, step) if is_in_report(part)]
     has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
     note = figures.about_bins(wording) if has_histograms else ""
-    section = parts.section(wording.heading(number, step), wording.basis(step), _markup(shown)) + _note(note)
-    silo_markup = _markup(_silo_exhibits(wording, step))
+    section = parts.section(wording.heading(number, step), wording.basis(step), _render_parts(shown)) + _render_note(
+        note
+    )
+    silo_markup = _render_parts(_silo_exhibits(wording, step))
     if silo_markup:
         section += parts.section(f"{wording.heading(number, step)}, by silo", note="", figures=silo_markup)
     return section
 
 
-def _markup(shown: Sequence[ReportTable | ReportFigure]) -> list[str]:
-    return [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
+def _render_parts(shown: Sequence[ReportTable | ReportFigure]) -> list[str]:
+    return [_render_table(part) if isinstance(part, ReportTable) else _render_figure(part) for part in shown]
 
 
 def is_in_report(part: ReportTable | ReportFigure) -> bool:
@@ -90,18 +92,18 @@ def _pooled_exhibits(wording: Wording, step: Json) -> list[ReportTable | ReportF
     return [tables[0], figures.importances(wording, step), figures.learning_curve(step)]
 
 
-def _figure(figure: ReportFigure) -> str:
+def _render_figure(figure: ReportFigure) -> str:
     size = f'viewBox="0 0 {figure.width} {figure.height}" style="max-width: {figure.width}px"'
     svg = f'<svg {size} role="img" aria-label="{html.escape(figure.title)}">{"".join(figure.body)}</svg>'
-    return parts.figure(figure.title, svg + _note(figure.note), figure.legend, wide=figure.width > WIDTH)
+    return parts.figure(figure.title, svg + _render_note(figure.note), figure.legend, wide=figure.width > WIDTH)
 
 
-def _note(text: str) -> str:
+def _render_note(text: str) -> str:
     markup = re.sub(r"`([^`]+)`", r"<code>\1</code>", html.escape(text))
     return f'<p class="note">{markup}</p>' if text else ""
 
 
-def _table(table: ReportTable) -> str:
+def _render_table(table: ReportTable) -> str:
     head = "".join(f'<th scope="col">{html.escape(heading)}</th>' for heading in table.head)
     body = "".join(
         f'<tr class="{"inner" if first.startswith(" ") else ""}"><th scope="row">{html.escape(first)}</th>'
@@ -110,4 +112,4 @@ def _table(table: ReportTable) -> str:
         for first, *rest in table.rows
     )
     markup = f'<div class="scroll"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
-    return parts.figure(table.title, markup + _note(" ".join(table.notes)), legend=[], wide=True)
+    return parts.figure(table.title, markup + _render_note(" ".join(table.notes)), legend=[], wide=True)

@@ -17,11 +17,11 @@ LINE = 22  # pixels of a row in a forest plot or a bar chart
 TAIL = 15  # pixels of the line under a histogram that has one group's open-ended bins
 
 
-def _path(frame: Frame, points: Sequence[tuple[float, float]]) -> str:
+def _format_points(frame: Frame, points: Sequence[tuple[float, float]]) -> str:
     return " ".join(f"{frame.x(x):.1f},{frame.y(y):.1f}" for x, y in points)
 
 
-def _axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable[[float], str]) -> Iterator[str]:
+def _draw_axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable[[float], str]) -> Iterator[str]:
     for tick in ys:
         yield line(LEFT, frame.y(tick), frame.width - RIGHT, frame.y(tick))
         yield text(LEFT - 8, frame.y(tick) + 3.5, unit(tick), "end")
@@ -48,7 +48,7 @@ def histograms(wording: Wording, step: Json) -> Iterator[ReportFigure]:
         if any(_is_closed(bar) for _, _, bins in series for bar in bins):
             has_shape = max(bars) >= (3 if wording.is_rounded else 2)
             legend = [(name, css) for name, css, _ in series if "by" in step]
-            body = [*_bars(series), *_tails(wording, series)]
+            body = [*_draw_bars(series), *_label_open_bins(wording, series)]
             is_hidden = any(bar["share"] is None for _, _, bins in series for bar in bins)
             note = f"{HIDDEN} marks a suppressed bin." if is_hidden else ""
             context = [wording.basis(step), about_bins(wording)]
@@ -108,7 +108,7 @@ def _with_shares(wording: Wording, summary: Json, rows: int, column: Json) -> li
     return [*({**bar, "share": bar["count"] / total} for bar in bins[:-1]), {**bins[-1], "share": last}]
 
 
-def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
+def _draw_bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     bars = [(name, css, bar) for name, css, bins in series for bar in bins if _is_closed(bar)]
     edges = sorted({bar[end] for _, _, bar in bars for end in ("low", "high")})
     # Heights are shares per narrowest bin, so that a bin twice as wide is half as high.
@@ -116,7 +116,7 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     heights = [(bar["share"] or 0) * unit / (bar["high"] - bar["low"]) for _, _, bar in bars]
     ticks = nice_ticks(0, max(heights) or 1, wanted=4)
     frame = Frame(width=WIDTH, x0=edges[0] - unit, x1=edges[-1] + unit, y0=0, y1=ticks[-1])
-    yield from _axes(frame, nice_ticks(frame.x0, frame.x1, wanted=8), ticks, lambda tick: f"{100 * tick:.3g}%")
+    yield from _draw_axes(frame, nice_ticks(frame.x0, frame.x1, wanted=8), ticks, lambda tick: f"{100 * tick:.3g}%")
     for (name, css, bar), height in zip(bars, heights, strict=True):
         left = frame.x(bar["low"])
         right = frame.x(bar["high"])
@@ -129,7 +129,7 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     yield upright(x=10, y=(HEIGHT - BOTTOM + TOP) / 2, label=f"rows per {unit:.6g}")
 
 
-def _tails(wording: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
+def _label_open_bins(wording: Wording, series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
     """Writes the share of each open-ended bin under the axis. It has no width, so no bar could have the right area."""
     for index, (_, css, bins) in enumerate(series):
         y = HEIGHT + 10 + TAIL * index
@@ -254,13 +254,13 @@ def learning_curve(step: Json) -> ReportFigure:
     ticks = nice_ticks(min(losses), max(losses))
     frame = Frame(WIDTH, x0=0, x1=step["grownTrees"], y0=ticks[0], y1=ticks[-1])
     body = list(
-        _axes(
+        _draw_axes(
             frame, [tick for tick in nice_ticks(0, frame.x1, wanted=7) if tick == round(tick)], ticks, "{:.4g}".format
         )
     )
     body.append(line(frame.x(step["trees"]), TOP, frame.x(step["trees"]), HEIGHT - BOTTOM, "null"))
     body += [
-        f'<polyline class="line {css}" points="{_path(frame, thin(list(enumerate(curve, 1))))}"/>'
+        f'<polyline class="line {css}" points="{_format_points(frame, thin(list(enumerate(curve, 1))))}"/>'
         for _, css, curve in series
     ]
     title = f"{step['curve']['metric']} by boosting round"

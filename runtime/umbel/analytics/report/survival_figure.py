@@ -52,19 +52,19 @@ def curves(wording: Wording, step: Json) -> Iterator[ReportFigure]:
     groups = [
         (wording.group(step["by"], curve["level"]), color(index), curve) for index, curve in enumerate(step["curves"])
     ]
-    drawn = [(name, css, curve) for name, css, curve in groups if _end(curve)]
+    drawn = [(name, css, curve) for name, css, curve in groups if _last_known_time(curve)]
     if not drawn:
         return
     times = [entry["time"] for entry in drawn[0][2].get("times", ()) if entry["time"]]  # Umbel 0.2 had none
-    end = max([*times, *(max(_end(curve), curve["median"] or 0) for _, _, curve in drawn)])
+    end = max([*times, *(max(_last_known_time(curve), curve["median"] or 0) for _, _, curve in drawn)])
     plot = _Plot(end, _survival_ticks([curve for _, _, curve in drawn]))
     ticks = _ticks(times, end)
-    body = list(_axes(plot, ticks, wording.label(step["time"])))
+    body = list(_draw_axes(plot, ticks, wording.label(step["time"])))
     test = step["logRank"]
     if test:
         body.append(text(LEFT + 12, BASE - 12, f"Log-rank {p_is(wording.p(test['p']))}", "start", "ink"))
     for name, css, curve in drawn:
-        body += [*_band_and_line(plot, css, curve, step), *_marks(plot, name, css, curve)]
+        body += [*_band_and_line(plot, css, curve, step), *_draw_marks(plot, name, css, curve)]
     counted = [(name, css, curve) for name, css, curve in groups if curve["rows"]]
     x_of_time = _position_numbers_at_risk(plot, times, counted)
     body += _numbers_at_risk(plot, x_of_time, ticks, counted)
@@ -145,10 +145,12 @@ def missing_curves(wording: Wording, step: Json) -> list[str]:
     """Says which groups have no curve, and whose curve ends before its median."""
     named = [(wording.group(step["by"], curve["level"]), curve) for curve in step["curves"] if curve["rows"] != 0]
     notes = []
-    names = ", ".join(name for name, curve in named if not _end(curve))
+    names = ", ".join(name for name, curve in named if not _last_known_time(curve))
     if names:
         notes.append(f"No curve for {names}: it would reveal fewer than {wording.min_count} events or rows.")
-    early = (name for name, curve in named if 0 < _end(curve) < (curve["median"] or 0) and not wording.is_rounded)
+    early = (
+        name for name, curve in named if 0 < _last_known_time(curve) < (curve["median"] or 0) and not wording.is_rounded
+    )
     names = ", ".join(early)
     if names:
         notes.append(f"The curve of {names} ends before its median, because too few events remain for another step.")
@@ -204,7 +206,7 @@ def _tabled_estimates(curve: Json) -> list[Json]:
     return [entry for entry in curve.get("times", ()) if entry["survival"] is not None]
 
 
-def _end(curve: Json) -> float:
+def _last_known_time(curve: Json) -> float:
     """Returns the last time at which the curve is known, or 0."""
     return float(
         max([0, *curve.get("censoredAt", ()), *(point["time"] for point in curve["points"] + _tabled_estimates(curve))])
@@ -215,7 +217,7 @@ def _percent(share: float) -> str:
     return f"{100 * share:.6g}%"
 
 
-def _axes(plot: _Plot, times: Sequence[float], label: str) -> Iterator[str]:
+def _draw_axes(plot: _Plot, times: Sequence[float], label: str) -> Iterator[str]:
     for index, share in enumerate(plot.shares):
         yield line(LEFT - 4, plot.y(share), RIGHT, plot.y(share), "grid" if index else "axis")
         yield text(LEFT - 9, plot.y(share) + 4, _percent(share), "end", "ink")
@@ -237,7 +239,7 @@ def corners(curve: Json, step: Json) -> list[Json]:
     stepped = [START]
     for before, after in pairwise(points):
         stepped += [{**before, "time": max(before["time"], after["time"] - width)}, after]
-    return [*stepped, {**points[-1], "time": _end(curve)}]
+    return [*stepped, {**points[-1], "time": _last_known_time(curve)}]
 
 
 def _is_gap(curve: Json, step: Json, stretch: tuple[Json, Json]) -> bool:
@@ -267,7 +269,7 @@ def _band_and_line(plot: _Plot, css: str, curve: Json, step: Json) -> Iterator[s
         yield f'<polyline class="line {css}" points="{" ".join(points)}"{dashes}/>'
 
 
-def _marks(plot: _Plot, name: str, css: str, curve: Json) -> Iterator[str]:
+def _draw_marks(plot: _Plot, name: str, css: str, curve: Json) -> Iterator[str]:
     points: list[Json] = [START, *curve["points"]]
     for time in curve.get("censoredAt", ()):
         y = plot.y(points[bisect_right(points, time, key=lambda point: point["time"]) - 1]["survival"])

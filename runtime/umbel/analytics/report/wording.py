@@ -194,7 +194,7 @@ class Wording:
         if step.get("leftOut", 0) != 0:
             sentences.append(f"That leaves out {self._left_out(step)}.")
         if step.get("dropped", 0) != 0:
-            sentences.append(self._dropped(step))
+            sentences.append(self._describe_dropped_rows(step))
         uses = [f"{use['result']} from step {use['stepIndex'] + 1}" for use in step.get("uses", ())]
         if uses:
             sentences.append(f"Uses {', '.join(uses)}.")
@@ -202,7 +202,7 @@ class Wording:
             sentences.append("Not checked for rows that it sets apart, because a silo runs an earlier release.")
         return " ".join([*sentences, *self._withheld(step.get("withheld", ()))])
 
-    def _dropped(self, step: Json) -> str:
+    def _describe_dropped_rows(self, step: Json) -> str:
         """Returns a sentence about the dropped rows. It gives a bound if their count is suppressed (None)."""
         dropped = step["dropped"]
         cause = "missing values" + (" or a weight of 0" if step.get("weights") else "")

@@ -57,7 +57,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         _statistics(silos, min_count, layout, index=index, numbers=numbers, headcounts=headcounts) if numbers else {}
     )
     result["columns"] = [
-        _column(ctx, layout, name, counts=counts, headcounts=headcounts, statistics=statistics.get(name, {}))
+        _summarize_column(ctx, layout, name, counts=counts, headcounts=headcounts, statistics=statistics.get(name, {}))
         for name in analysis.described(step)
     ]
     if step.weights:
@@ -78,7 +78,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     return result
 
 
-def _column(
+def _summarize_column(
     ctx: ProgramContext,
     layout: AnswerLayout,
     name: str,

@@ -32,7 +32,7 @@ class TreeQuestions:
 
     @question
     def trees_census(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        sample = _sample(ctx, step)
+        sample = _cached_rows(ctx, step)
         classes = np.zeros(sample.levels[sample.step.target], np.int64)
         for rows, batch in sample.batches([]) if len(classes) else ():
             target = batch[sample.step.target][sample.training[rows]]
@@ -51,7 +51,7 @@ class TreeQuestions:
         self, ctx: QuestionContext, *, step: int, level: int, parents: Mapping[str, Integers]
     ) -> dict[str, Integers]:
         """Counts the training rows in the parts of the cells ``parents``, column after column by name."""
-        sample = _sample(ctx, step)
+        sample = _cached_rows(ctx, step)
         names = sorted(parents)
         _require_approved({*names} <= {*sample.features, sample.step.target}, "a column is not one of the step")
         _require_approved(
@@ -66,7 +66,7 @@ class TreeQuestions:
     @question
     def trees_residual(self, ctx: QuestionContext, *, step: int, base: float, scale: float) -> dict[str, int]:
         """Sums the gradients of a regression that predicts ``base``."""
-        sample = _sample(ctx, step)
+        sample = _cached_rows(ctx, step)
         total = 0
         for rows, batch in sample.batches([]):
             target = batch[sample.step.target][sample.training[rows]]
@@ -77,7 +77,7 @@ class TreeQuestions:
     @question
     def trees_begin(self, ctx: QuestionContext, *, step: int, setup: str, rounds: int) -> dict[str, int]:
         """Bins the rows, unless the silo has done so and has no more than ``rounds`` of the model."""
-        sample = _sample(ctx, step)
+        sample = _cached_rows(ctx, step)
         requested = BoostingSetup.from_json(setup)
         names = tuple(feature.name for feature in requested.features)
         _require_approved(names == sample.features, "the features are not those of the step")
@@ -108,11 +108,11 @@ class TreeQuestions:
         depths = [0]  # of each node; a split appends its two children
         for node in splits[:, 0]:
             depths += [depths[node] + 1] * 2
-        _require_approved(max(depths) < _sample(ctx, step).step.depth, "the tree is deeper than the step allows")
+        _require_approved(max(depths) < _cached_rows(ctx, step).step.depth, "the tree is deeper than the step allows")
         return {"sums": _learner(ctx, step, model).histograms(output, splits, nodes)}
 
 
-def _sample(ctx: QuestionContext, step: int) -> TreeRows:
+def _cached_rows(ctx: QuestionContext, step: int) -> TreeRows:
     """Returns the step's rows. Only those of the latest step are kept in memory."""
     if ctx.cache.get(Trees, {}).get("step") != step:
         TableSettings.model_validate(ctx.table).check_trees()
@@ -124,7 +124,7 @@ def _sample(ctx: QuestionContext, step: int) -> TreeRows:
 
 
 def _learner(ctx: QuestionContext, step: int, model: str | None = None) -> Learner:
-    _sample(ctx, step)
+    _cached_rows(ctx, step)
     learner: Learner | None = ctx.cache[Trees].get(Learner)
     if learner is None or model not in (None, learner.digests[-1]):
         raise Refusal(UNKNOWN_MODEL, text="this silo lacks the trees so far, as after a restart; the server sends them")
@@ -134,7 +134,7 @@ def _learner(ctx: QuestionContext, step: int, model: str | None = None) -> Learn
 def _add_rounds(ctx: QuestionContext, step: int, model: str, rounds: Rounds) -> str:
     """Adds those boosting rounds after ``model`` that the silo lacks, and returns the digest after the last."""
     learner = _learner(ctx, step)
-    max_rounds = _sample(ctx, step).step.trees
+    max_rounds = _cached_rows(ctx, step).step.trees
     for trees in rounds:
         following = digest_after(model, trees)
         if following not in learner.digests:

@@ -36,8 +36,8 @@ class Rest:
     def seconds_left(self) -> float:
         """It is never more than the server has asked for, even if the clock was set back."""
         try:
-            told = json.loads(self._file.read_bytes())
-            left = float(told["seconds"]) - max(0.0, self._clock() - float(told["since"]))
-            return max(0.0, left) if told["server"] == self._server else 0.0
+            stored = json.loads(self._file.read_bytes())
+            left = float(stored["seconds"]) - max(0.0, self._clock() - float(stored["since"]))
+            return max(0.0, left) if stored["server"] == self._server else 0.0
         except (OSError, ValueError, KeyError, TypeError):
             return 0.0

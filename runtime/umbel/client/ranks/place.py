@@ -35,18 +35,20 @@ def place(environment: Mapping[str, str]) -> Place:
     """
     if "SLURM_STEP_NUM_TASKS" not in environment or "SLURM_PROCID" not in environment:
         return ALONE
-    size = _number(environment, "SLURM_STEP_NUM_TASKS")
-    rank = _number(environment, "SLURM_PROCID")
+    size = _read_int_variable(environment, "SLURM_STEP_NUM_TASKS")
+    rank = _read_int_variable(environment, "SLURM_PROCID")
     if size <= 1:
         return ALONE
     if size > MAX_RANKS or rank >= size:
         raise ValueError(f"SLURM_PROCID is {rank} of SLURM_STEP_NUM_TASKS {size}; at most {MAX_RANKS} are possible")
     names = ("SLURM_JOB_ID", "SLURM_STEP_ID", "SLURM_RESTART_COUNT")
-    attempt = ".".join(str(_number(environment, name)) for name in names)
-    return Place(rank, size, _number(environment, "SLURM_LOCALID"), attempt, environment.get("SLURMD_NODENAME", ""))
+    attempt = ".".join(str(_read_int_variable(environment, name)) for name in names)
+    return Place(
+        rank, size, _read_int_variable(environment, "SLURM_LOCALID"), attempt, environment.get("SLURMD_NODENAME", "")
+    )
 
 
-def _number(environment: Mapping[str, str], name: str) -> int:
+def _read_int_variable(environment: Mapping[str, str], name: str) -> int:
     text = environment.get(name, "0")
     if not (text.isascii() and text.isdecimal() and len(text) < 11):
         raise ValueError(f"{name} is {text[:40]!r}, which is not a number; start the client with srun")

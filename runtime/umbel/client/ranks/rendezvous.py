@@ -161,9 +161,9 @@ async def find(path: Path) -> Addresses:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(MEETING_SECONDS):
             while True:
-                found = Addresses.read(path)
-                if found is not None:
-                    return found
+                addresses = Addresses.read(path)
+                if addresses is not None:
+                    return addresses
                 await asyncio.sleep(LOOK_SECONDS)
     raise ChannelError(f"rank 0 has not left its address in {path}; do all nodes see that folder?")
 
@@ -187,7 +187,7 @@ async def connect(
             return host, reader, writer
         await close(writer)
         faults.append(f"{host}: another program answers")
-    raise ChannelError(f"rank 0 cannot be reached at port {addresses.port} ({_list(faults)})")
+    raise ChannelError(f"rank 0 cannot be reached at port {addresses.port} ({_join_faults(faults)})")
 
 
 async def close(writer: asyncio.StreamWriter) -> None:
@@ -196,5 +196,5 @@ async def close(writer: asyncio.StreamWriter) -> None:
         await writer.wait_closed()
 
 
-def _list(faults: Iterable[str]) -> str:
+def _join_faults(faults: Iterable[str]) -> str:
     return "; ".join(faults)

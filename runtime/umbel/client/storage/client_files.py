@@ -51,7 +51,7 @@ def _read_state(path: Path) -> State:
     return dict(sorted(arrays_in(path, "c").items()))
 
 
-def _metadata(path: Path) -> dict[str, str]:
+def _read_metadata(path: Path) -> dict[str, str]:
     """Reads the metadata of a safetensors file.
 
     Raises:
@@ -75,7 +75,7 @@ def _digest(state: State) -> str:
 def _script_checkpoint(path: Path) -> Path | None:
     """Returns the folder to which the state in this file refers."""
     try:
-        _metadata(path)  # checks the header
+        _read_metadata(path)  # checks the header
         reference = _read_state(path)[silo_state.USER + checkpoints.REFERENCE]
         return checkpoints.referred_to(reference, path.parent / checkpoints.FOLDER).folder
     except (KeyError, ValueError, DamagedState):  # it has none, or is damaged, which is found if it is ever used
@@ -107,7 +107,7 @@ class ClientFiles:
     def _take_over(self, earlier: EarlierJob) -> None:
         """Copies the state of the job that this one continues. The server has that job's receipts."""
         for path, _ in _state_files(earlier.state):
-            metadata = _metadata(path)
+            metadata = _read_metadata(path)
             if metadata.get("job_uid") != earlier.uid:
                 continue
             metadata |= {"job_uid": self._uid, "task": "earlier"}
@@ -121,7 +121,7 @@ class ClientFiles:
     def _register_file(self, path: Path, generation: str) -> None:
         """Takes note of a state that an earlier process has left, or removes it if it is another job's."""
         try:
-            metadata = _metadata(path)
+            metadata = _read_metadata(path)
         except DamagedState:
             if path.name == PENDING:  # without its receipt, nobody can tell whether it counts
                 raise
@@ -233,7 +233,7 @@ class ClientFiles:
 
     def _read(self, generation: int) -> State:
         path = self._path(generation)
-        digest = _metadata(path).get("digest", "")
+        digest = _read_metadata(path).get("digest", "")
         state = _read_state(path)
         if digest in self._unchecked and digest != _digest(state):
             raise DamagedState(path)

@@ -58,7 +58,7 @@ class OnDask(RemoteClients):
         workers = sorted(threads)
         names = (*setup.plan.names, CENTRAL, TEST) if division.by_silo else ()
         self._owners = {silo: workers[number % len(workers)] for number, silo in enumerate(names)}
-        self._common = self._shared(SharedSetup(uuid.uuid4().hex, setup, modules(Path(setup.source))))
+        self._common = self._send_to_all_workers(SharedSetup(uuid.uuid4().hex, setup, modules(Path(setup.source))))
         self._version = -1
         self._model: Any = None  # the one of this version, if it is not small
 
@@ -103,10 +103,10 @@ class OnDask(RemoteClients):
         if work.version != self._version:
             request = pickle.dumps((KEEP, TaskBatch(work.model, work.version, work.round, silos=())))
             self._version = work.version
-            self._model = self._shared((work.version, request))
+            self._model = self._send_to_all_workers((work.version, request))
         return self._model
 
-    def _shared(self, value: Any) -> Any:
+    def _send_to_all_workers(self, value: Any) -> Any:
         """Send a value to all workers once."""
         return self._cluster.scatter(value, broadcast=True, hash=False)
 

@@ -81,7 +81,7 @@ class Devices:
         (down, up) = self.transfers(task.silo)
         whole = down + training + up
         if self._device.drop_out > 0.0:
-            chance, moment = self._draws(f"{task.silo}/{task.round}/{task.attempt}")
+            chance, moment = self._draw_uniform_pair(f"{task.silo}/{task.round}/{task.attempt}")
             if chance < self._device.drop_out:
                 return Participation(now + moment * min(whole, task.seconds_left), task.silo, share=0.0)
         until_notice = task.seconds_left - lead_seconds(task.grace_seconds, up, task.seconds_left - down)
@@ -95,29 +95,29 @@ class Devices:
     def seconds(self, silo: str) -> float:
         """Returns how long the measured work takes on a client's device. It is the same in every round."""
         if self._trace:
-            return self._traced(self._trace.seconds, silo)
+            return self._value_from_trace(self._trace.seconds, silo)
         return self._device.seconds * self._slowness(silo)
 
     def transfers(self, silo: str) -> tuple[float, float]:
         """Returns how long the model and an update take on a client's connection. It is the same in every round."""
-        mbit = self._traced(self._trace.mbit, silo) if self._trace and self._trace.mbit else self._device.mbit
+        mbit = self._value_from_trace(self._trace.mbit, silo) if self._trace and self._trace.mbit else self._device.mbit
         if mbit == 0.0:
             return 0.0, 0.0
         seconds_per_byte = 8e-6 / mbit * self._slowness(f"{silo}/connection")
         return self._down * seconds_per_byte, self._up * seconds_per_byte
 
-    def _traced(self, column: Sequence[float], silo: str) -> float:
+    def _value_from_trace(self, column: Sequence[float], silo: str) -> float:
         """Returns the client's value. The clients are spread evenly over the rows, in their order."""
         return column[self._plan.number(silo) * len(column) // self._plan.population]
 
     def _slowness(self, what: str) -> float:
         if self._device.spread == 0.0:
             return 1.0
-        first, second = self._draws(what)
+        first, second = self._draw_uniform_pair(what)
         normal = math.sqrt(-2.0 * math.log(1.0 - first)) * math.cos(2.0 * math.pi * second)
         return math.exp(self._device.spread * normal)
 
-    def _draws(self, what: str) -> tuple[float, float]:
+    def _draw_uniform_pair(self, what: str) -> tuple[float, float]:
         """Returns two independent random numbers from 0 to 1."""
         digest = hashlib.blake2b(f"{self._seed}/{what}".encode(), digest_size=14).digest()
         return int.from_bytes(digest[:7], "little") / 2**56, int.from_bytes(digest[7:], "little") / 2**56

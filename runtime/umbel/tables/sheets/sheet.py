@@ -76,8 +76,8 @@ class Sheet:
         _check_column(place)
         self.formulas[number] |= 1 << place
         formula = formula.upper().replace("$", "").replace(" ", "").lstrip("+")
-        found = AGGREGATE.fullmatch(formula)
-        if (found and column_of(found[1]) == place + 1) or TABLE_TOTAL.fullmatch(formula):
+        match = AGGREGATE.fullmatch(formula)
+        if (match and column_of(match[1]) == place + 1) or TABLE_TOTAL.fullmatch(formula):
             self.aggregates.append((number, place))
 
     def row(self, number: int, width: int) -> Sequence[Any]:

@@ -14,7 +14,7 @@ FLAGS = "trainable"  # in the silo's state
 
 def flags(model: Any) -> Any:
     """Returns `trainable` of each layer, and then of each weight."""
-    return np.array([part.trainable for part in _parts(model)], np.int8)
+    return np.array([part.trainable for part in _layers_and_weights(model)], np.int8)
 
 
 @contextlib.contextmanager
@@ -24,7 +24,7 @@ def carried(model: Any, first: Any, state: dict[str, Any]) -> Iterator[None]:
     Args:
         first: The flags that the factory has set.
     """
-    if _set(model, state.pop(FLAGS, first)):
+    if _set_flags(model, state.pop(FLAGS, first)):
         model.train_function = None
         model.test_function = None
         model.predict_function = None
@@ -42,7 +42,7 @@ def continuation(model: Any, state: dict[str, Any], name: str) -> Any:
 
     def begin(_: Any) -> None:
         begun[:] = flags(model)
-        _set(model, np.clip(begun + state.get(name, 0), 0, 1))
+        _set_flags(model, np.clip(begun + state.get(name, 0), 0, 1))
 
     def end_epoch(*_: Any) -> None:
         change = flags(model) - begun
@@ -52,13 +52,13 @@ def continuation(model: Any, state: dict[str, Any], name: str) -> Any:
     return keras.callbacks.LambdaCallback(on_train_begin=begin, on_epoch_end=end_epoch)
 
 
-def _parts(model: Any) -> list[Any]:
+def _layers_and_weights(model: Any) -> list[Any]:
     return [*model._flatten_layers(), *model.weights]
 
 
-def _set(model: Any, wanted: Any) -> bool:
+def _set_flags(model: Any, wanted: Any) -> bool:
     """Returns whether a flag has changed. A layer passes its flag on to its parts, which therefore come after it."""
-    parts = _parts(model)
+    parts = _layers_and_weights(model)
     if len(parts) != len(wanted) or np.array_equal(flags(model), wanted):  # `train` may have added a layer
         return False
     for part, flag in zip(parts, wanted, strict=True):

@@ -58,9 +58,9 @@ def held_by(model: Any) -> list[Any]:
     values = [value for layer in model._flatten_layers() for value in vars(layer).values()]
     values += [item for value in values if isinstance(value, dict) for item in value.values()]
     values += [item for value in values if isinstance(value, list | tuple) for item in value]
-    found = dict.fromkeys(value for value in values if isinstance(value, keras.optimizers.Optimizer))
-    wrapped = [getattr(optimizer, "inner_optimizer", None) for optimizer in found]
-    return [optimizer for optimizer in found if optimizer not in wrapped]
+    optimizers = dict.fromkeys(value for value in values if isinstance(value, keras.optimizers.Optimizer))
+    wrapped = [getattr(optimizer, "inner_optimizer", None) for optimizer in optimizers]
+    return [optimizer for optimizer in optimizers if optimizer not in wrapped]
 
 
 class OtherOptimizers:
@@ -121,7 +121,7 @@ class OtherOptimizers:
         return noticing(read, "Umbel does not save for each silo", remedy, ctx)
 
     def _carried(self) -> dict[str, Any]:
-        return {prefix: it for prefix, it in self._found.items() if prefix not in self._in_process}
+        return {prefix: optimizer for prefix, optimizer in self._found.items() if prefix not in self._in_process}
 
     @contextlib.contextmanager
     def _in_place(self, state: Mapping[str, Any]) -> Iterator[Callable[..., Iterator[str]]]:
@@ -135,7 +135,10 @@ class OtherOptimizers:
                     yield prefix
 
         with contextlib.ExitStack() as stack:
-            resets = {prefix: stack.enter_context(_reset_afterward(it)) for prefix, it in carried.items()}
+            resets = {
+                prefix: stack.enter_context(_reset_afterward(carried_optimizer))
+                for prefix, carried_optimizer in carried.items()
+            }
             for prefix, optimizer in carried.items():
                 self._restore(optimizer, prefix, state)
             before = {prefix: _checksums(optimizer) for prefix, optimizer in carried.items()}
@@ -150,7 +153,7 @@ class OtherOptimizers:
         Args:
             new: The optimizers for which this silo has no stored state yet.
         """
-        before = {prefix: (_rate(it), steps_of(it), it.built) for prefix, it in new.items()}
+        before = {prefix: (_rate(optimizer), steps_of(optimizer), optimizer.built) for prefix, optimizer in new.items()}
         flags = self._flags() if new else set()
         with contextlib.ExitStack() as stack:
             for prefix in self._unbuilt & new.keys():
@@ -169,18 +172,23 @@ class OtherOptimizers:
                 call_of(ctx).report.add(SET_UP_ONCE)
 
     def _flags(self) -> set[tuple[str, bool | None]]:
-        found = script_variables(self._train, lambda value: value is None or type(value) is bool)
-        return {(name, variable.value) for name, variable in found.items()}
+        flag_variables = script_variables(self._train, lambda value: value is None or type(value) is bool)
+        return {(name, variable.value) for name, variable in flag_variables.items()}
 
     def _store(self, prefix: str, state: dict[str, Any]) -> None:
         optimizer = self._found[prefix]
-        places = self._places(optimizer)
+        places = self._variable_indices(optimizer)
         if None in places:
             self._in_process[prefix] = OUTSIDE
             return
         if places:
             state[f"{prefix}weights"] = np.array(places)
-        state.update({prefix + name: value_of(it) for name, it in _named(optimizer, bool(places)).items()})
+        state.update(
+            {
+                prefix + name: value_of(variable)
+                for name, variable in _variables_to_store(optimizer, bool(places)).items()
+            }
+        )
 
     def _restore(self, optimizer: Any, prefix: str, state: Mapping[str, Any]) -> None:
         """An optimizer gets most of its variables at its first step, so the state also says which weights it trains."""
@@ -192,22 +200,22 @@ class OtherOptimizers:
         if schedule_free and optimizer.built and not steps_of(inner(optimizer)):
             for momentum, weight in zip(inner(optimizer)._momentums, optimizer._trainable_variables, strict=True):
                 momentum.assign(weight)  # it begins there, and another silo may have built it
-        for name, variable in _named(optimizer, places is not None).items():
+        for name, variable in _variables_to_store(optimizer, places is not None).items():
             if prefix + name in state:
                 variable.assign(state[prefix + name])
 
-    def _places(self, optimizer: Any) -> list[int | None]:
+    def _variable_indices(self, optimizer: Any) -> list[int | None]:
         places = {id(variable): place for place, variable in enumerate(self._model.weights)}
         return [places.get(id(variable)) for variable in optimizer._trainable_variables]
 
     def _knows(self, optimizer: Any) -> bool:
         """Whether this is the compiled optimizer, one that was found, or a part of these."""
         known = [self._compiled, *self._found.values()]
-        variables = (variable for it in known for variable in getattr(it, "variables", ()))
+        variables = (variable for known_optimizer in known for variable in getattr(known_optimizer, "variables", ()))
         return optimizer in known or any(variable is optimizer._iterations for variable in variables)
 
 
-def _named(optimizer: Any, built: bool) -> dict[str, Any]:
+def _variables_to_store(optimizer: Any, built: bool) -> dict[str, Any]:
     """Returns the variables to store. Until a silo has built the optimizer, only its learning rate can change."""
     if built:
         return {str(number): variable for number, variable in enumerate(_variables(optimizer)) if has_value(variable)}
@@ -216,7 +224,7 @@ def _named(optimizer: Any, built: bool) -> dict[str, Any]:
 
 
 def _rate(optimizer: Any) -> float | None:
-    rate = _named(optimizer, built=False).get("rate")
+    rate = _variables_to_store(optimizer, built=False).get("rate")
     return float(value_of(rate)) if rate is not None and has_value(rate) else None
 
 
@@ -232,7 +240,11 @@ def _settings(optimizer: Any, with_variables: bool) -> Iterator[tuple[str, Any]]
 
 def _checksums(optimizer: Any) -> set[tuple[int, int]]:
     """The count of steps alone would not show a use, because a script may reset it to restart a schedule."""
-    return {(id(it), zlib.crc32(value_of(it).tobytes())) for it in optimizer.variables if has_value(it)}
+    return {
+        (id(variable), zlib.crc32(value_of(variable).tobytes()))
+        for variable in optimizer.variables
+        if has_value(variable)
+    }
 
 
 @contextlib.contextmanager

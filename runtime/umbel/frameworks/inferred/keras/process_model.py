@@ -30,10 +30,10 @@ class ProcessModel:
     def __deepcopy__(self, memo: dict[int, Any]) -> ProcessModel:
         if self._shared:
             return self
-        made = ProcessModel(self._train, shared=False)
+        duplicate = ProcessModel(self._train, shared=False)
         if self.model is not None:
-            made.hold(deepcopy(self.model, memo))
-        return made
+            duplicate.hold(deepcopy(self.model, memo))
+        return duplicate
 
     def hold(self, model: Any) -> None:
         self.model = model

@@ -111,10 +111,10 @@ class Epochs:
                     raise Unsupported(TWO_PLACES)
                 continue
             if scheduler in _when_new:
-                scheduler.load_state_dict(_copied(_when_new[scheduler][0]))
+                scheduler.load_state_dict(_copy_containers(_when_new[scheduler][0]))
                 optimizer_state.set_groups(optimizer, _when_new[scheduler][1])
             groups[optimizer] = optimizer_state.groups_of(optimizer)
-            _when_new.setdefault(scheduler, (_copied(scheduler.state_dict()), groups[optimizer]))
+            _when_new.setdefault(scheduler, (_copy_containers(scheduler.state_dict()), groups[optimizer]))
         try:
             yield
         finally:
@@ -218,11 +218,11 @@ class Epochs:
             )
 
 
-def _copied(state: Any) -> Any:
+def _copy_containers(state: Any) -> Any:
     """Copies the containers of a scheduler's state, but no other object: one may refer to the whole module."""
     if type(state) is dict:
-        return {name: _copied(value) for name, value in state.items()}
-    return [_copied(value) for value in state] if type(state) is list else state
+        return {name: _copy_containers(value) for name, value in state.items()}
+    return [_copy_containers(value) for value in state] if type(state) is list else state
 
 
 def is_replayed(config: Any, module: Any) -> bool:

@@ -193,7 +193,9 @@ class HookChanges:
         return trainable | {name: layer.training for name, layer in self._module.named_modules()}
 
     def _settings(self) -> Settings:
-        return [[_numbers(group) for group in optimizer.param_groups] for optimizer in self._trainer.optimizers]
+        return [
+            [_numeric_settings(group) for group in optimizer.param_groups] for optimizer in self._trainer.optimizers
+        ]
 
     def _set(self, settings: Settings) -> None:
         for optimizer, groups in zip(self._trainer.optimizers, settings, strict=True):
@@ -202,7 +204,7 @@ class HookChanges:
                     group[name] = group[name].fill_(number) if hasattr(group.get(name), "fill_") else number
 
 
-def _numbers(group: dict[str, Any]) -> dict[str, float]:
+def _numeric_settings(group: dict[str, Any]) -> dict[str, float]:
     """The learning rate may be a tensor, and is None in optimizers that choose it themselves."""
     return {name: float(group[name]) for name in SETTINGS if group.get(name) is not None}
 

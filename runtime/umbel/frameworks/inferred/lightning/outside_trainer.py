@@ -54,7 +54,7 @@ class AddedParameters(TrainerPart):
         self._scheduled = 0
 
     def restore(self) -> None:
-        self._configured = self._places()
+        self._configured = self._parameter_indices()
         self._scheduled = self._scheduled_groups()
         if self._stored.get("configured") != self._configured:  # the script has chosen others for this round
             return
@@ -78,7 +78,7 @@ class AddedParameters(TrainerPart):
         type(self._optimizer).add_param_group(self._optimizer, param_group)
 
     def _entry(self) -> dict[Any, Any]:
-        places = self._places()
+        places = self._parameter_indices()
         if places == self._configured:
             return {}
         only_new_groups = places[: len(self._configured)] == self._configured
@@ -87,7 +87,7 @@ class AddedParameters(TrainerPart):
             return {}
         return {"configured": self._configured, "places": places, "settings": saving.groups_of(self._optimizer)}
 
-    def _places(self) -> list[list[int | None]]:
+    def _parameter_indices(self) -> list[list[int | None]]:
         places = {parameter: place for place, parameter in enumerate(self._module.parameters())}
         return [[places.get(parameter) for parameter in group["params"]] for group in self._optimizer.param_groups]
 
@@ -108,13 +108,13 @@ class OwnSchedulers(TrainerPart):
         self._first = ""
 
     def restore(self) -> None:
-        found = self._found()
-        others = [one for one in found if isinstance(one, ReduceLROnPlateau) or not isinstance(one, LRScheduler)]
+        schedulers = self._find_schedulers()
+        others = [one for one in schedulers if isinstance(one, ReduceLROnPlateau) or not isinstance(one, LRScheduler)]
         if others:
             for other in others:
                 self._tell(trainers.begins_again(other) if isinstance(other, ReduceLROnPlateau) else OWN_SCHEDULE)
             return
-        self._schedulers = saving.in_order(found)
+        self._schedulers = saving.in_order(schedulers)
         self._first = repr(self._states())
         if self._stored.get("first") == self._first:
             for scheduler, saved in zip(self._schedulers, self._stored["states"], strict=True):
@@ -140,7 +140,7 @@ class OwnSchedulers(TrainerPart):
             for scheduler in self._schedulers
         ]
 
-    def _found(self) -> list[Any]:
+    def _find_schedulers(self) -> list[Any]:
         """A scheduler marks its optimizer's groups. Only then is it worth a search through all live objects."""
         trainer = self._module.trainer
         optimizer = self._optimizer
@@ -224,12 +224,12 @@ class UnsavedChanges(TrainerPart):
         self._module = module
 
     def restore(self) -> None:
-        self._first_kinds = self._kinds()
+        self._first_kinds = self._optimizer_types()
         self._first_numbers = self._numbers()
         self._first_layers = dict(self._module.named_modules())
 
     def _entry(self) -> dict[Any, Any]:
-        if self._kinds() != self._first_kinds:
+        if self._optimizer_types() != self._first_kinds:
             self._tell(OTHER_OPTIMIZER)
         layers = self._module.named_modules()
         names = [name for name, layer in layers if self._first_layers.get(name, layer) is not layer]
@@ -245,7 +245,7 @@ class UnsavedChanges(TrainerPart):
             self._tell(Remark(f"attribute {name}", text))
         return {}
 
-    def _kinds(self) -> list[type]:
+    def _optimizer_types(self) -> list[type]:
         return [type(optimizer) for optimizer in self._module.trainer.optimizers]
 
     def _numbers(self) -> dict[str, Any]:

@@ -170,7 +170,7 @@ class KeptOptimizers:
     def __bool__(self) -> bool:
         return bool(self._kept)
 
-    def _named(self, ctx: Context) -> dict[str, KeptOptimizer]:
+    def _optimizers_by_name(self, ctx: Context) -> dict[str, KeptOptimizer]:
         """Each of several ranks may have a state of its own, of which the silo would store one. So theirs is left."""
         return {f"optimizer/{n}": kept for n, kept in enumerate(self._kept) if kept.is_stored and ctx.world_size == 1}
 
@@ -184,7 +184,7 @@ class KeptOptimizers:
         """
         if self._lost_steps and ctx.state_dir is None:
             raise Unsupported(NO_FOLDER)
-        named = self._named(ctx)
+        named = self._optimizers_by_name(ctx)
         later = self._later if ctx.world_size == 1 and call_of(ctx).dp_sgd is None else None
         self._restore(state, ctx, always=call_of(ctx).dp_sgd is not None)  # DP-SGD has tried `train` without noise
         if later is not None:
@@ -241,7 +241,7 @@ class KeptOptimizers:
             counts: Whether the next training should begin with these scheduler steps.
         """
         before = {}
-        for name, kept in self._named(ctx).items():
+        for name, kept in self._optimizers_by_name(ctx).items():
             saved = ctx.state.get(PREFIX + name)
             summary = ctx.state.get(PREFIX + name + SUMMARY)
             base, committed = kept.prepare_evaluation(saved, summary)
@@ -264,7 +264,7 @@ class KeptOptimizers:
                 kept.apply(committed)
 
     def _restore(self, state: Mapping[str, Any], ctx: Context, always: bool) -> None:
-        for name, kept in self._named(ctx).items():
+        for name, kept in self._optimizers_by_name(ctx).items():
             if not always and kept.was_scheduled_outside():
                 call_of(ctx).report.add(STEPPED_OUTSIDE)
             base = kept.restore(state.get(name), always)

@@ -82,13 +82,13 @@ def known_parameters(optimizer: Optimizer, module: torch.nn.Module) -> list[torc
 def sort_key(optimizer: Optimizer, module: torch.nn.Module) -> tuple[Any, ...]:
     """Puts several optimizers into the same order in every process."""
     places = {parameter: place for place, parameter in enumerate(known_parameters(optimizer, module))}
-    settings = _numbers(getattr(optimizer, "defaults", {}))
+    settings = _numeric_settings(getattr(optimizer, "defaults", {}))
     return [places[parameter] for parameter in held(optimizer)], type(optimizer).__name__, settings
 
 
 def in_order(schedulers: Iterable[LRScheduler]) -> list[LRScheduler]:
     """Puts schedulers into the same order in every process."""
-    return sorted(schedulers, key=lambda scheduler: (type(scheduler).__name__, _numbers(vars(scheduler))))
+    return sorted(schedulers, key=lambda scheduler: (type(scheduler).__name__, _numeric_settings(vars(scheduler))))
 
 
 def position(scheduler: object) -> int:
@@ -98,7 +98,8 @@ def position(scheduler: object) -> int:
 def groups_of(optimizer: Optimizer) -> Groups:
     """Returns a copy of the groups' settings, such as the learning rate, without their parameters."""
     return [
-        {name: _own(setting) for name, setting in group.items() if name != "params"} for group in optimizer.param_groups
+        {name: _copy_if_tensor(setting) for name, setting in group.items() if name != "params"}
+        for group in optimizer.param_groups
     ]
 
 
@@ -110,7 +111,7 @@ def set_groups(optimizer: Optimizer, groups: Groups) -> None:
     own = optimizer.param_groups
     own[:] = [*own, *({} for _ in groups)][: len(groups)]
     for group, saved in zip(own, groups, strict=True):
-        group.update({name: _own(setting) for name, setting in saved.items()})
+        group.update({name: _copy_if_tensor(setting) for name, setting in saved.items()})
 
 
 def serialized(kept: Optimizer | LRScheduler, module: torch.nn.Module) -> bytes:
@@ -137,7 +138,9 @@ def serialized_with(optimizer: Optimizer, schedulers: Sequence[LRScheduler], par
         places[key] if isinstance(key, torch.Tensor) else names.get(key, key): value
         for key, value in optimizer.state.items()
     }
-    return to_bytes((groups, _moved(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers]))
+    return to_bytes(
+        (groups, _move_to_device(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers])
+    )
 
 
 def load_with(
@@ -165,10 +168,10 @@ def follow_parameters(optimizer: Optimizer) -> None:
             key = keys[id(parameter)]
             state = states[key]
             if not isinstance(state, dict):  # a hand-written wrapper may keep a bare tensor
-                states[key] = _moved(state, parameter.device)
+                states[key] = _move_to_device(state, parameter.device)
                 continue
             for name in state.keys() - ({"step"} if counts_on_host else set()):
-                state[name] = _moved(state[name], parameter.device)
+                state[name] = _move_to_device(state[name], parameter.device)
 
 
 def _integer_keys(parameters: list[torch.Tensor]) -> dict[str, int]:
@@ -185,7 +188,7 @@ def _in_attributes(optimizer: Optimizer) -> list[Optimizer]:
     return [item for items in lists for item in items if isinstance(item, Optimizer)]
 
 
-def _own(setting: Any) -> Any:
+def _copy_if_tensor(setting: Any) -> Any:
     """A scheduler changes a learning rate in place if it is a tensor."""
     return setting.detach().clone() if isinstance(setting, torch.Tensor) else setting
 
@@ -195,13 +198,13 @@ def _with_subclasses(kind: type) -> list[type]:
     return [kind, *(below for subclass in subclasses for below in _with_subclasses(subclass))]
 
 
-def _numbers(settings: Mapping[str, Any]) -> list[tuple[str, float]]:
+def _numeric_settings(settings: Mapping[str, Any]) -> list[tuple[str, float]]:
     return sorted((name, value) for name, value in settings.items() if isinstance(value, int | float))
 
 
-def _moved(value: Any, device: torch.device) -> Any:
+def _move_to_device(value: Any, device: torch.device) -> Any:
     if isinstance(value, dict):
-        return {name: _moved(item, device) for name, item in value.items()}
+        return {name: _move_to_device(item, device) for name, item in value.items()}
     if isinstance(value, list):
-        return [_moved(item, device) for item in value]
+        return [_move_to_device(item, device) for item in value]
     return value.to(device) if isinstance(value, torch.Tensor) else value

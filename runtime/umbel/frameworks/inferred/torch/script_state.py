@@ -298,9 +298,17 @@ def other_modules_watched(
 
     Applies to one round's training of ``model``. ``variables`` are those around `train`.
     """
-    modules = {name: it for name, it in variables.items() if issubclass(type(it), torch.nn.Module) and it is not model}
+    modules = {
+        name: candidate
+        for name, candidate in variables.items()
+        if issubclass(type(candidate), torch.nn.Module) and candidate is not model
+    }
     own = set(model.parameters()) if modules else set()
-    others = {name: held for name, it in modules.items() if (held := [p for p in it.parameters() if p not in own])}
+    others = {
+        name: held
+        for name, candidate in modules.items()
+        if (held := [p for p in candidate.parameters() if p not in own])
+    }
     undeclared = [name for name in others if id(modules[name]) not in map(id, kept)]
 
     def weights() -> dict[str, str]:
@@ -319,5 +327,9 @@ def other_modules_watched(
 def _sample(parameters: list[Any]) -> str:
     """Returns a few of the values. A tensor's version would miss the usual update through ``.data``."""
     ends = (*parameters[:COMPARED], *parameters[-COMPARED:])
-    plain = (it for it in ends if type(it) is torch.nn.Parameter and it.layout == torch.strided and not it.is_meta)
-    return repr([it.detach().flatten()[:64].cpu().tolist() for it in plain])
+    plain = (
+        parameter
+        for parameter in ends
+        if type(parameter) is torch.nn.Parameter and parameter.layout == torch.strided and not parameter.is_meta
+    )
+    return repr([parameter.detach().flatten()[:64].cpu().tolist() for parameter in plain])
