@@ -257,7 +257,10 @@ def _credentials(user: Mapping[str, Any], cluster: Mapping[str, Any]) -> dict[st
 
 
 def _id_token(provider: Mapping[str, Any]) -> str:
-    """Umbel does not refresh the token: that would use up the refresh token, which kubectl keeps in the same file."""
+    """Returns the ID token of an OIDC auth provider.
+
+    Umbel does not refresh the token: that would use up the refresh token, which kubectl keeps in the same file.
+    """
     if provider.get("name") != "oidc":
         raise _UnusableUser(f"auth-provider: {provider.get('name')} is not supported; use its plugin under exec")
     token = (provider.get("config") or {}).get("id-token")

@@ -247,7 +247,10 @@ class Algorithm(FedAvg):
         return arrays or ({EMPTIED: np.zeros(1)} if self._prefilled else {})
 
     def restore(self, state: Mapping[str, NDArray[Any]]) -> None:
-        """A new job is restored from no state. Then what a constructor has put into ``kept`` stays."""
+        """Loads `kept` from a checkpoint's state.
+
+        A new job is restored from no state. Then what a constructor has put into ``kept`` stays.
+        """
         # Our constructor cannot know this, since a subclass fills ``kept`` after it. No round has run yet.
         if self._prefilled is None:
             self._prefilled = bool(self.kept)

@@ -44,7 +44,10 @@ class Scaffold(Algorithm):
         return {"change": change}
 
     def aggregate(self, total: Total) -> Floats:
-        """The sum of the controls is kept, so that their mean stays right when silos are added."""
+        """Updates the server's control variate, and then aggregates as usual.
+
+        The sum of the controls is kept, so that their mean stays right when silos are added.
+        """
         self.kept["sum"] = self.kept.get("sum", 0.0) + total.members * total.replies["change"]
         self.kept["control"] = self.kept["sum"] / total.population
         return super().aggregate(total)

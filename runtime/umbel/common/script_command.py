@@ -111,7 +111,10 @@ class ScriptCommand(NamedTuple):
         return _PLACEHOLDER.sub(lambda found: self.values.get(found[1], found[0]), word)
 
     def value_faults(self) -> Iterator[ValueFault]:
-        """A silo may let a value vary without another approval. So it has to stay a value, in its one argument."""
+        """Yields an error for each placeholder value that is unused or unsafe.
+
+        A silo may let a value vary without another approval. So it has to stay a value, in its one argument.
+        """
         for key in sorted(self.values.keys() - self.placeholders):
             yield ValueFault(key, "is in no argument", "leave it out")
         for word in self.args:

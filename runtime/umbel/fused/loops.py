@@ -115,7 +115,10 @@ def _run_int4(kernel: Callable[..., int], *arguments: Any, float_blocks: int = 1
 
 
 def _count_whole_blocks(count: int) -> int:
-    """Of 2,050 values only the first block is whole, since the second one has 1,026."""
+    """Returns how many blocks have exactly ``BLOCK`` values.
+
+    Of 2,050 values only the first block is whole, since the second one has 1,026.
+    """
     blocks, rest = divmod(count, BLOCK)
     return max(0, blocks - 1) if 0 < rest < SHORTEST_BLOCK else blocks
 

@@ -119,8 +119,11 @@ class _SplitMasses(NamedTuple):
 
 
 def _convolve(left_masses: Values, right_masses: Values) -> Values:
-    """An FFT's rounding error is relative to the largest value. Over millions of steps it would bury the tail on which
-    δ depends, so the two peaks are convolved directly, and only the rest by FFT."""
+    """Convolves two distributions without losing accuracy in the tails.
+
+    An FFT's rounding error is relative to the largest value. Over millions of steps it would bury the tail on which δ
+    depends, so the two peaks are convolved directly, and only the rest by FFT.
+    """
     length = 2 * len(left_masses) - 1
     fft_size = 2 ** length.bit_length()
     left = _split_off_peak(left_masses, fft_size)

@@ -38,9 +38,10 @@ SIMULATED = "NOT PRIVATE: a simulation draws the noise of Opacus from the job's 
 
 
 def protect(tell: Callable[[str], object]) -> None:
-    """From now on Opacus draws in secret in this process, whenever it is imported. This does not import it.
+    """Makes Opacus use secret randomness in this process, whenever it is imported. This does not import it.
 
-    ``tell`` gets each warning once, and so does the log.
+    Args:
+        tell: Receives each warning once, as does the log.
     """
     protection = _Protection(tell)
     # The hook patches what is imported later, and the loop what is loaded already.
@@ -51,7 +52,7 @@ def protect(tell: Callable[[str], object]) -> None:
 
 
 def warn_of_simulation(tell: Callable[[str], None]) -> None:
-    """In a simulated script, Opacus follows the seed. ``tell`` gets a warning once this process imports it."""
+    """Warns when a simulated script imports Opacus, whose noise then follows the seed."""
     sys.meta_path.insert(0, AfterImport(("opacus",), lambda _: tell(SIMULATED)))
 
 
@@ -129,7 +130,7 @@ class _Protection:
             self._warn(UNKNOWN_VERSION)
 
     def _wrap_step_hooks(self, optimizer_class: Any) -> None:
-        """An accountant hears of steps by the optimizer's step hook."""
+        """Adds a check before each optimizer step hook, which is how an accountant learns of steps."""
         attach = optimizer_class.attach_step_hook
 
         def attach_checked(optimizer: Any, fn: Callable[[Any], None]) -> None:

@@ -33,7 +33,10 @@ class UploadNote:
             return math.inf
 
     def see_round(self, round_: int) -> None:
-        """No earlier upload is of a later round than a new task. So an unreadable note does not count for ever."""
+        """Caps the noted round at the round of a new task.
+
+        No earlier upload is of a later round than a new task. So an unreadable note does not count for ever.
+        """
         self._inherited_round = min(self._inherited_round, round_)
 
     def may_count(self, oldest_round: int) -> bool:

@@ -123,7 +123,10 @@ class AnsweringMember(Member):
             self._break_off(error)
 
     def _stop_replying(self) -> None:
-        """The user's code goes on, and its answer is sent if the server repeats the question."""
+        """Cancels the pending reply.
+
+        The user's code goes on, and its answer is sent if the server repeats the question.
+        """
         if self._replying is not None:
             self._replying.cancel()
 

@@ -39,7 +39,10 @@ class ServerLink:
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
-        """A full disk is not the program's fault. The server ends this process and itself, to be started again."""
+        """Reports an OSError during a write to the server as a disk error.
+
+        A full disk is not the program's fault. The server ends this process and itself, to be started again.
+        """
         try:
             yield
         except OSError as error:

@@ -13,7 +13,11 @@ from umbel.sdk.questions import Program
 
 
 def load_program(reference: str, paths: Iterable[str], seed: int) -> Program:
-    """Also seeds the global generators, so that the program asks the same after a restart. Raises LoadError."""
+    """Imports the program, and seeds the global generators so that it asks the same questions after a restart.
+
+    Raises:
+        LoadError: The reference cannot be imported, or is not callable.
+    """
     try:
         found = load_object(reference, paths)
     except LoadError as error:

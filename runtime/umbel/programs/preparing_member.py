@@ -52,7 +52,7 @@ class PreparingMember(AnsweringMember):
         return None
 
     async def _begin(self) -> None:
-        """The code is imported only for a server that still prepares."""
+        """Does nothing, because the code is imported only if the server is still preparing."""
 
     async def _connect_and_talk(self) -> str | None:
         outcome = await super()._connect_and_talk()

@@ -137,7 +137,10 @@ def _list_pooled_metrics(origin: Origin, attempt: Attempt) -> list[str]:
 
 
 def _describe_image(origin: Origin) -> dict[str, str | None] | None:
-    """Only a hub runs the manifest's image. A tag says nothing about the content, so it gives no digest."""
+    """Returns the name and digest of the image that ran, or None.
+
+    Only a hub runs the manifest's image. A tag says nothing about the content, so it gives no digest.
+    """
     image = origin.manifest["spec"]["app"].get("image")
     if origin.made_by != HUB or not image:
         return None
@@ -145,7 +148,10 @@ def _describe_image(origin: Origin) -> dict[str, str | None] | None:
 
 
 def _describe_privacy(origin: Origin, history: Sequence[Attempt]) -> dict[str, Any] | None:
-    """The ε is that of the whole job, also for its best model, which later evaluations have chosen."""
+    """Returns the differential privacy guarantee, or None if the job has none.
+
+    The ε is that of the whole job, also for its best model, which later evaluations have chosen.
+    """
     noise = origin.manifest["spec"]["privacy"].get("differentialPrivacy")
     if noise is None:
         return None
@@ -189,7 +195,7 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
 
 
 def _count_training_silos(origin: Origin) -> int:
-    """The rows also have the silos that a selector has added since the server's start."""
+    """Counts the training silos, including any that a selector has added since the server started."""
     listed = origin.manifest["spec"]["silos"]
     test_silos = [silo for silo in listed if silo["role"] == "Evaluate"]
     return max(len(listed), len(origin.silos)) - len(test_silos)

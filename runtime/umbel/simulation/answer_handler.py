@@ -115,7 +115,7 @@ class AnswerHandler:
     def evaluation(
         self, silo: str, round: int, attempt: int, found: Measurement | FailedCall
     ) -> Mapping[str, float] | None:
-        """Tell the engine what a client has measured, or its fault. Returns the metrics if they were accepted."""
+        """Reports a client's evaluation or failure to the round engine. Returns the metrics if they were accepted."""
         if isinstance(found, FailedCall):
             self._feed(
                 ev.Declined(silo, round, attempt, evaluation=True, reason=self._why_declined(silo, EVALUATION, found))

@@ -33,7 +33,7 @@ def _flat_copy(app: App) -> App:
 
 
 def _deep_copy(app: App) -> App:
-    """If a part of the client cannot be copied, such as a lock, all copies share the parts."""
+    """Returns a deep copy of the client, or a shallow copy if a part of it, such as a lock, cannot be copied."""
     try:
         return copy.deepcopy(app)
     except Exception:  # libraries raise various exceptions here

@@ -39,7 +39,7 @@ def details(simulator: Simulator | Baseline, record: RoundRecord, complain: Call
 
 
 def _evaluate_on_test_set(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> dict[str, Any]:
-    """Each model is measured alone. The local baseline has one for each client, and gets their mean."""
+    """Evaluates each model separately. The local baseline has one model per client, and reports their mean."""
     ranges = {metric.name: metric.range for metric in simulator.clients.plan.job.spec.metrics}
     values: dict[str, list[float]] = defaultdict(list)
     examples = 0
@@ -85,8 +85,11 @@ def spreads(
 
 
 def _spread(metric: Metric, measured: Sequence[float]) -> dict[str, float]:
-    """All clients weigh the same. Values are clipped and left out as for the mean. A tenth is rounded up, and
-    has no number if one of its values is infinite."""
+    """Summarizes one metric's distribution over the clients.
+
+    All clients weigh the same. Values are clipped and left out as for the mean. A tenth is rounded up, and has no
+    number if one of its values is infinite.
+    """
     ranked = np.sort(np.clip(measured, *metric.range))
     values = ranked[np.isfinite(ranked)]
     ranked = ranked[~np.isnan(ranked)]

@@ -177,7 +177,7 @@ class OneByOne(Clients, Caller):
 
     @contextlib.contextmanager
     def _algorithm_faults(self) -> Iterator[None]:
-        """They end the simulation, since every client would have them."""
+        """Turns an algorithm's errors into ClientError, which ends the simulation, since every client would fail."""
         try:
             yield
         except Unsuitable as error:
@@ -236,8 +236,11 @@ def _step_limited_counter(share: float) -> StepCounter:
 
 
 def _make_deadline_check(counter: StepCounter, share: float) -> Callable[[], bool]:
-    """A script's own epochs are planned as they begin, and each gets its share. Any other loop that begins again, as
-    some do when their batches end early, has no time left."""
+    """Returns a function that says whether the client has used up its share of the planned steps.
+
+    A script's own epochs are planned as they begin, and each gets its share. Any other loop that begins again, as some
+    do when their batches end early, has no time left.
+    """
 
     def is_time_up() -> bool:
         if counter.cut and not counter.reads_all:

@@ -236,7 +236,10 @@ def plain(value: Any) -> Any:
 
 
 def _merge_settings(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """The path of one dataset does not remove those of the others, unless every silo has got one."""
+    """Overrides the settings from the file beside the manifest with the given settings.
+
+    The path of one dataset does not remove those of the others, unless every silo has got one.
+    """
     merged = {**beside, **given}
     if isinstance(beside.get("data"), Mapping) and isinstance(given.get("data"), Mapping):
         kept = beside["data"]

@@ -365,13 +365,16 @@ class Simulator:
         return True
 
     async def restore(self) -> None:
-        """A commit fails here only if the job ends, and ``model`` has not changed."""
+        """Does nothing: a commit fails here only if the job ends, and ``model`` has not changed."""
 
     async def save(self, state: SavedState) -> None:
         """Nothing is stored between two rounds."""
 
     async def keep_best(self, record: RoundRecord, value: Mapping[str, Any]) -> None:
-        """The caller of `run` gets the record while ``model`` is still this one."""
+        """Marks the record as the best round so far.
+
+        The caller of `run` gets the record while ``model`` is still this one.
+        """
         record.best = {"round": record.round, **value}
 
     async def publish(self, record: RoundRecord, state: SavedState) -> None:
@@ -423,7 +426,10 @@ class Simulator:
 
 
 def _silo_table(plan: SimulationPlan, saved: Mapping[str, Any] | None) -> SiloTable:
-    """Numbered clients are like the devices of a pool, which are never listed."""
+    """Returns a silo table in which all named silos have joined.
+
+    Numbered clients are like the devices of a pool, which are never listed.
+    """
     if not plan.silos:
         return SiloTable()
     table = SiloTable(plan.job, saved)
@@ -434,8 +440,11 @@ def _silo_table(plan: SimulationPlan, saved: Mapping[str, Any] | None) -> SiloTa
 
 @contextlib.contextmanager
 def _collector_paused() -> Iterator[None]:
-    """The answers of a batch make a thousand objects that are gone at its end. The garbage collector would scan them
-    meanwhile, and move them into its older generations."""
+    """Disables garbage collection while a batch is processed.
+
+    The answers of a batch make a thousand objects that are gone at its end. The garbage collector would scan them
+    meanwhile, and move them into its older generations.
+    """
     enabled = gc.isenabled()
     gc.disable()
     try:

@@ -21,7 +21,10 @@ SiteMetrics = dict[str, dict[str, dict[str, float]]]  # by the silo that has tra
 
 
 def at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> SiteMetrics:
-    """A site with fewer held-out examples than ``minExamples`` gets no metrics, as in a real job."""
+    """Returns the final models' metrics at each site.
+
+    A site with fewer held-out examples than ``minExamples`` gets no metrics, as in a real job.
+    """
     if isinstance(simulator.clients, ScriptedSilos):
         with simulator.clients.as_test_silos():
             return _evaluate_at_sites(simulator, complain)

@@ -116,7 +116,7 @@ def server_limit(job: FederatedJob) -> int:
 
 
 def memory_limit(resources: Resources, default: str) -> int:
-    """A default limit is raised to the request."""
+    """Returns the memory limit in bytes. Without an explicit limit, it is the larger of the default and the request."""
     limit = resources.limits.get("memory")
     return int(parse(limit) if limit else max(parse(default), parse(resources.requests.get("memory", 0))))
 

@@ -56,7 +56,10 @@ def _start_of(path: Path) -> bytes:
 
 
 def _only_table(archive: zipfile.ZipFile) -> str:
-    """Hidden files, such as those that macOS adds, do not count, nor does a .txt beside a table."""
+    """Returns the name of the archive's single table.
+
+    Hidden files, such as those that macOS adds, do not count, nor does a .txt beside a table.
+    """
     visible = [name for name in archive.namelist() if not PurePosixPath(name).name.startswith(".")]
     found = [name for name in visible if name.lower().endswith(TEXT_SUFFIXES)]
     found = [name for name in found if not name.lower().endswith(".txt")] or found

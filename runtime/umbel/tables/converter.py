@@ -197,7 +197,10 @@ class Converter:
         return day_number(local_date)
 
     def _hint_at_zone(self) -> str:
-        """An open end like 9999-12-31, at midnight in the site's zone, is on another day in UTC."""
+        """Returns a hint to set ``timeZone`` if a date was read in UTC, otherwise "".
+
+        An open end like 9999-12-31, at midnight in the site's zone, is on another day in UTC.
+        """
         return ". This is its day in UTC; for the local day, set `timeZone`" if self.clock.has_used_utc else ""
 
     def _check_calculated(self, text: str) -> None:

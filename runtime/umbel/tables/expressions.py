@@ -105,7 +105,10 @@ class _Evaluator:
         return _arithmetic(operator, arguments, needed)
 
     def _joined(self, decisive: float, operands: Sequence[Expression], needed: Mask) -> Values:
-        """One operand with the value ``decisive`` decides the result, and the later ones are not needed in that row."""
+        """Evaluates a logical AND or OR in three-valued logic.
+
+        One operand with the value ``decisive`` decides the result, and the later ones are not needed in that row.
+        """
         decided = np.zeros(self._rows, np.bool_)
         unknown = np.zeros(self._rows, np.bool_)
         for operand in operands:
@@ -210,7 +213,11 @@ CAUSES = {
 
 
 def _arithmetic(operator: str, arguments: Sequence[Values], needed: Mask) -> Values:
-    """The result is missing wherever an argument is, also for NaN^0. Raises UndefinedValue."""
+    """Applies an arithmetic operator. The result is missing wherever an argument is, even for NaN^0.
+
+    Raises:
+        UndefinedValue: The result is not finite in a needed row.
+    """
     result = ARITHMETIC[operator](*arguments)
     missing = np.isnan(arguments).any(axis=0)
     undefined = ~np.isfinite(result) & ~missing

@@ -96,7 +96,7 @@ class TableOverview:
 
     @classmethod
     def of_table(cls, table: Table, shown: int) -> TableOverview:
-        """The columns as a job declares them."""
+        """Summarizes the columns as a job declares them."""
         summaries = [ColumnOverview(name, column.levels, column.date) for name, column in table.columns.items()]
         for batch in table.batches():
             for summary in summaries:
@@ -105,7 +105,11 @@ class TableOverview:
 
     @classmethod
     def of_file(cls, path: Path, settings: TableSettings, shown: int) -> TableOverview:
-        """The columns on offer, each as numbers if it can be read so. Raises TableError."""
+        """Summarizes the columns that the site offers, each as numbers if possible.
+
+        Raises:
+            TableError: The file cannot be read as a table.
+        """
         with reading(path):
             given = path
             path = file_at(given, settings)

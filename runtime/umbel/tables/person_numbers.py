@@ -48,7 +48,10 @@ class PersonNumbers:
 
 
 def _identifier(cell: Any) -> str:
-    """A workbook can have the same identifier as the number 12.0 in one row, and as the text 12 in another."""
+    """Normalizes a person identifier to text.
+
+    A workbook can have the same identifier as the number 12.0 in one row, and as the text 12 in another.
+    """
     if isinstance(cell, float) and cell.is_integer():
         return str(int(cell))
     return "" if cell is None else tidy(str(cell))

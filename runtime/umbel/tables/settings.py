@@ -141,7 +141,10 @@ class TableSettings(BaseModel):
     @field_validator("date_format")
     @classmethod
     def _whole_date(cls, given: str | None) -> str | None:
-        """A year of two digits is refused, because its century would be a guess."""
+        """Validates that a date format has a year, a month and a day.
+
+        A year of two digits is refused, because its century would be a guess.
+        """
         parts = re.sub("[bB]", "m", "".join(re.findall("%(.?)", given or "")))
         if given is not None and (len({*parts}) < len(parts) or not {*"Ymd"} <= {*parts} <= {*"YmdHIMSfpzaA"}):
             raise ValueError("must have %Y, %d and one of %m, %b and %B, each once, like %d%m%Y")
@@ -150,7 +153,10 @@ class TableSettings(BaseModel):
     @field_validator("time_zone")
     @classmethod
     def _known_zone(cls, given: str | None) -> str | None:
-        """The name `localtime` is refused, because it means another zone in a job's container."""
+        """Validates a time zone name.
+
+        The name ``localtime`` is refused, because it means another zone in a job's container.
+        """
         if given is None:
             return None
         with contextlib.suppress(zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
@@ -169,7 +175,10 @@ class TableSettings(BaseModel):
 
     @model_validator(mode="after")
     def _values_of_offered_columns(self) -> Self:
-        """A mapping under a wrong name would leave a column in the wrong unit, and nobody would notice."""
+        """Validates that ``localValues`` names only offered columns.
+
+        A mapping under a wrong name would leave a column in the wrong unit, and nobody would notice.
+        """
         renamed = {*map(key, self.local_names.values())} - {*map(key, self.local_names)}
         for name in self.local_values or ():
             if key(name) in renamed if self.columns is None else key(name) not in map(key, self.columns):
@@ -219,7 +228,10 @@ class TableSettings(BaseModel):
         yield from (f"{source}: not collected" for source in self.not_collected or ())
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
-        """A computed column can use only declared columns, so it is enough to check those that are read."""
+        """Raises TableError if a job reads the person identifier, or a column that the site does not offer.
+
+        A computed column can use only declared columns, so it is enough to check those that are read.
+        """
         columns = list(columns)
         named = next((column.source for column in columns if self._is_person(column)), None)
         if named:
@@ -248,7 +260,10 @@ class TableSettings(BaseModel):
             raise TableError("TreesNotAllowed", text, "the site must set allowTrees")
 
     def check_rules(self, analysis: Mapping[str, Any]) -> None:
-        """The client checks this too, because an older agent would start it for rules that it does not know."""
+        """Raises TableError if the site does not allow the analysis's disclosure rules.
+
+        The client checks this too, because an older agent would start it for rules that it does not know.
+        """
         fault = ""
         if analysis.get("results") != "Rounded":
             if self.person:

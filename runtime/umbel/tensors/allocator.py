@@ -31,8 +31,11 @@ def keep_freed_for_training() -> None:
 
 
 def collect_less_often() -> None:
-    """With 10,000 connected devices, a collection of all objects stops the server for 0.8 s. By default there would be
-    one in each round."""
+    """Makes full garbage collections rarer.
+
+    With 10,000 connected devices, a collection of all objects stops the server for 0.8 s. By default there would be one
+    in each round.
+    """
     gc.set_threshold(700, 10, 100)
 
 

@@ -278,7 +278,7 @@ class _StreamEncoder:
             yield encode_blocks(values[ready - last_size :].reshape(1, last_size))
 
     def _encode_int8(self, blocks: Floats) -> bytes:
-        """Each row is a block."""
+        """Quantizes each row as one Int8 block, with stochastic rounding."""
         with np.errstate(all="ignore"):  # the server refuses what is not finite
             scales = np.abs(blocks).max(axis=1) / np.float32(LEVELS)
             levels = blocks / np.where(scales == 0, np.float32(1), scales)[:, np.newaxis]

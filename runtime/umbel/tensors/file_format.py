@@ -35,7 +35,7 @@ Spec = tuple[str, str, tuple[int, ...], int]  # name, dtype, shape, bytes
 
 
 def read_header(path: Path) -> tuple[dict[str, Any], int]:
-    """Also returns the offset at which the data begins."""
+    """Returns the file's JSON header, and the offset at which the data begins."""
     with path.open("rb") as file:
         (length,) = struct.unpack("<Q", file.read(8))
         return json.loads(file.read(length)), 8 + length

@@ -34,7 +34,7 @@ def block_length(size: int) -> int:
 
 
 def pack(blocks: Floats) -> bytes:
-    """Each row is a block. Scales are rounded down, so no value grows beyond the largest of its group."""
+    """Encodes each row as one 4-bit block. Scales are rounded down, so no value exceeds the largest of its group."""
     count, size = blocks.shape
     padded = np.pad(blocks, ((0, 0), (0, -size % GROUP))) if size % GROUP else blocks
     groups = padded.reshape(count, -1, GROUP)

@@ -220,12 +220,15 @@ class Layout:
 
 
 def _is_same_memory(array: Array, view: Array) -> bool:
-    """A transposed view begins at the same address, but has another order."""
+    """Returns whether the array is the view's memory, in the same order.
+
+    A transposed view begins at the same address, but has another order.
+    """
     return array.ctypes.data == view.ctypes.data and array.flags.c_contiguous
 
 
 def _storage_order(spec: TensorSpec) -> tuple[int, str, bool]:
-    """With the widest values first, every tensor is aligned without padding."""
+    """Returns a sort key that puts the widest dtypes first, so that every tensor is aligned without padding."""
     _, dtype, _, is_buffer = spec
     return -np.dtype(dtype).itemsize, dtype, is_buffer
 

@@ -16,7 +16,10 @@ MAX_BYTES = 4 << 20
 
 
 def probe_command(place: Literal["machine", "slurm", "pod"], paths: probe.Paths, *arguments: str) -> list[str]:
-    """With -I and -S, Python imports nothing from the job's folder or from the image's packages."""
+    """Returns the command that runs the probe in a container.
+
+    With -I and -S, Python imports nothing from the job's folder or from the image's packages.
+    """
     return ["python3", "-I", "-S", "-c", FIRST_PROGRAM, place, json.dumps(paths), *arguments]
 
 

@@ -163,7 +163,7 @@ class OutletProcess:
         return sockets
 
     def _spawn(self, lock: int, sockets: list[socket.socket]) -> subprocess.Popen[bytes]:
-        """The process inherits the lock and the sockets, and holds them until it ends."""
+        """Starts the outlet process, which inherits the lock and the sockets and holds them until it ends."""
         start = machine.OutletStart(
             directory=str(self._folder),
             token=self._token,

@@ -15,7 +15,11 @@ PRIVATE_KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.+?-----END \1--
 
 
 def read(text: bytes) -> pki.Authority:
-    """The certificates and the key may come in any order. Raises ValueError."""
+    """Parses a CA's certificates and key, which may come in any order.
+
+    Raises:
+        ValueError: The PEM text holds no usable CA.
+    """
     key = PRIVATE_KEY.search(text)
     if key is None:
         raise ValueError("it holds no private key")

@@ -59,7 +59,10 @@ async def store(kube: Kube, namespace: str, certificate: bytes, key: bytes) -> b
 
 
 def _is_ours(secret: Object) -> bool:
-    """It goes by the content, because a Secret that was restored from a backup has another field manager."""
+    """Returns whether Umbel created this TLS Secret.
+
+    It goes by the content, because a Secret that was restored from a backup has another field manager.
+    """
     labels = secret["metadata"].get("labels") or {}
     annotations = secret["metadata"].get("annotations") or {}
     if labels.get(names.MANAGED_BY) != "umbel" or CERT_MANAGER in annotations:

@@ -73,7 +73,10 @@ class Directory:
                 self._keys[silo] = key
 
     def _note_server(self, silo: str, name: str, client: Object | None) -> None:
-        """The address is the operator's annotation, and not the server's URL, which a job's author can choose."""
+        """Records the server that a FederatedClient leads to, or forgets it if the client is gone.
+
+        The address is the operator's annotation, and not the server's URL, which a job's author can choose.
+        """
         servers = self._servers.setdefault(silo, {})
         servers.pop(name, None)
         if client is not None:

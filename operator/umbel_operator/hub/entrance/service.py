@@ -156,7 +156,10 @@ class Permit:
 
 
 def _is_own_fault(record: logging.LogRecord) -> bool:
-    """aiohttp would log every malformed request and every unknown subprotocol, in the caller's words."""
+    """Returns whether a log record is an error of the entrance itself.
+
+    Without this filter, aiohttp would log every malformed request and unknown subprotocol, with the caller's own text.
+    """
     error = record.exc_info[1] if record.exc_info else None
     return record.levelno >= logging.ERROR and not isinstance(error, HttpProcessingError)
 
@@ -249,7 +252,10 @@ class EntranceService:
             self._warn("a caller was refused", reason=reason, address=origin)
 
     def _address_of(self, http: web.Request) -> str:
-        """Only the last entries of the header count, because a caller can send it with any others."""
+        """Returns the caller's address, from X-Forwarded-For if the hub has proxies.
+
+        Only the last entries of the header count, because a caller can send it with any others.
+        """
         forwarded = ",".join(http.headers.getall(aiohttp.hdrs.X_FORWARDED_FOR, ())).split(",")
         forwarded_address = forwarded[-self._proxies].strip() if 0 < self._proxies <= len(forwarded) else ""
         # Azure adds the port, which differs each time.

@@ -167,7 +167,10 @@ def _caller_address(http: web.Request) -> str | None:
 
 @web.middleware
 async def _one_request(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Only the entrance can tell its callers apart. It limits their connections, so each may carry one request."""
+    """Closes the connection after one request.
+
+    Only the entrance can tell its callers apart. It limits their connections, so each may carry one request.
+    """
     try:
         response = await handler(request)
     except web.HTTPException as error:

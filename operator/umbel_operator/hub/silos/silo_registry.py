@@ -71,7 +71,10 @@ class SiloRegistry:
             self._changed.set()
 
     async def _watch_leases(self) -> None:
-        """The silo decides what its Lease contains and how often it changes."""
+        """Keeps track of each agent's latest Lease.
+
+        The silo decides what its Lease contains and how often it changes.
+        """
         selector = f"{names.COMPONENT}=agent"
         async for change, item in self._kube.watch(LEASE, selector=selector):
             if change == "SYNCED":

@@ -46,7 +46,7 @@ class AnswerLayout:
         return list(dict.fromkeys([*self.analysis.described(self.step), *crossed]))
 
     def cells(self, name: str) -> int:
-        """A column's levels, or one cell for its numbers; and a last cell for missing values."""
+        """Returns a column's cell count: one per level or one for all numbers, plus a last cell for missing values."""
         return (len(self.levels(name)) or 1) + 1
 
     def cell_of(self, name: str, values: Floats) -> NDArray[np.int64]:

@@ -273,12 +273,18 @@ class _KaplanMeier:
         return np.flatnonzero(curve[: self._last + 1] <= 0.5 + 1e-12)
 
     def _latest_crossing(self, curve: Floats) -> float | None:
-        """A time before which only a few events lie is replaced by a later one."""
+        """Returns an upper bound for the time at which the curve falls to one half, or None if it never does.
+
+        A time before which only a few events lie is replaced by a later one.
+        """
         reached = self._below_half(np.where(self._events.cumsum() >= self._least, curve, 1))
         return self.grid.time(int(reached[0])) if len(reached) else None
 
     def _earliest_crossing(self, curve: Floats) -> float | None:
-        """A time before which only a few events lie is replaced by 0."""
+        """Returns a lower bound for the time at which the curve falls to one half, or None if it never does.
+
+        A time before which only a few events lie is replaced by 0.
+        """
         reached = self._below_half(curve)
         if not len(reached):
             return None

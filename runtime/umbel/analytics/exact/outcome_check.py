@@ -69,7 +69,10 @@ def _shape(sums: Mapping[str, Any]) -> tuple[Floats, Floats]:
 
 
 def _with_two_values(sums: Mapping[str, Any]) -> list[int]:
-    """The kurtosis is at least the squared skewness plus 1, and equal to that only for two values (Pearson)."""
+    """Returns the indices of the columns that have only two distinct values.
+
+    The kurtosis is at least the squared skewness plus 1, and equal to that only for two values (Pearson).
+    """
     skewness, kurtosis = _shape(sums)
     return [int(column) for column in np.flatnonzero(kurtosis - skewness - 1 <= TWO_VALUES * kurtosis)]
 

@@ -94,9 +94,15 @@ def _same_rows(analysis: Analysis, results: Sequence[Result], steps: set[int]) -
 
 
 def _check_regression_line(silos: Silos, index: int, means: Mapping[str, Mapping[int, Floats]], least: int) -> None:
-    """If all but one of a linear model's columns have a published mean over its rows, the last one's follows.
+    """Checks the mean that a linear model implies together with the published means.
 
-    ``means`` has each column's published sets of rows. Raises ProgramError if that last mean reveals a few rows.
+    If all but one of the model's columns have a published mean over its rows, the last column's mean follows.
+
+    Args:
+        means: Each column's published sets of rows.
+
+    Raises:
+        ProgramError: The implied mean reveals a few rows.
     """
     unknown = {}
     for name, others in means.items():

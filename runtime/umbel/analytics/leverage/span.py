@@ -144,8 +144,11 @@ def _find_small_cell(ask: Ask, basis: Floats, answer: Mapping[str, Any]) -> Floa
 
 
 def _find_few_outliers(ask: Ask, basis: Floats, answer: Mapping[str, Any], min_count: int) -> Floats | None:
-    """If a few rows differ from the rest by unequal amounts, the largest can hide the others. So this sets rows aside
-    again by their leverage among the rest, as long as they are few."""
+    """Returns the directions that isolate a few outlying rows, or None if there are none.
+
+    If a few rows differ from the rest by unequal amounts, the largest can hide the others. So this sets rows aside
+    again by their leverage among the rest, as long as they are few.
+    """
     measures = [basis]
     aside_before = 0
     while aside_before < answer["aside"] < min_count:

@@ -92,10 +92,13 @@ class GlmQuestions:
         basis: Floats | None = None,
         clustered: bool = False,
     ) -> dict[str, Any]:
-        """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others.
+        """Returns the deviance and the log-likelihood's derivatives.
 
-        With a ``basis``, the coefficients are those of these combinations of the shifted columns. With ``clustered``,
-        the scores are summed by person before they are multiplied.
+        Args:
+            coefficients: The point at which to evaluate them, with the intercept first.
+            centres: The shift of each column other than the intercept.
+            basis: Combinations of the shifted columns. If given, the coefficients belong to these combinations.
+            clustered: Whether to sum the scores by person before multiplying them.
         """
         model = GlmSpec(*step_of(ctx, step, Glm))
         if clustered and not is_rounded(ctx):

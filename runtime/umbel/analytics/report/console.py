@@ -31,7 +31,7 @@ def text(result: Json) -> str:
 
 
 def _blank_control_characters(line: str) -> str:
-    """A label from the manifest must not steer the terminal."""
+    """Replaces unprintable characters with spaces, so that a label from the manifest cannot control the terminal."""
     return "".join(character if character.isprintable() else " " for character in line)
 
 

@@ -99,7 +99,10 @@ def _comparison_cells(wording: Wording, column: Json) -> Iterator[Cell]:
 
 
 def _rounded_smd(wording: Wording, column: Json) -> Cell:
-    """None stands for infinity, unless the lower bound is None too."""
+    """Formats a rounded standardized mean difference as a table cell.
+
+    None stands for infinity, unless the lower bound is None too.
+    """
     smd = column["smd"]
     if smd is None:
         return HIDDEN if column["smdAtLeast"] is None else ABSENT

@@ -31,7 +31,10 @@ def write_effect(row: Json, ratio: str | None) -> Cell:
 
 
 def write_coefficient_and_error(row: Json, ratio: str | None) -> list[Cell]:
-    """If they are rounded, both have the decimals of the effect beside them."""
+    """Formats a coefficient and its standard error as two cells.
+
+    If they are rounded, both have the decimals of the effect beside them.
+    """
     estimate = row["estimate"]
     error = row["standardError"]
     if not is_rounded(row):
@@ -98,7 +101,10 @@ def _write_rounded_difference(row: Json) -> RoundedCell:
 
 
 def _estimate_cell(text: str, row: Json, place: int, kind: str) -> RoundedCell:
-    """The rows of a model have different units, so the note counts in standard errors."""
+    """Returns the cell for a rounded estimate, with its maximum rounding error.
+
+    The rows of a model have different units, so the note counts in standard errors.
+    """
     estimate = row["estimate"]
     max_error = max_distance(estimate, place, estimate - row["step"] / 2, estimate + row["step"] / 2)
     return RoundedCell(text, max_error, kind, unit=" SE", scale=row["standardError"])

@@ -116,7 +116,7 @@ def coefficient_table(wording: Wording, title: str, model: Json, ratio: str | No
 
 
 def _has_rounded_p(wording: Wording, row: Json) -> bool:
-    """The p of Umbel 0.4 is itself a bound."""
+    """Returns whether the row's p-value is rounded. In results from Umbel 0.4, the p-value is itself a bound."""
     return is_rounded(row) and "inference" in wording.result
 
 

@@ -39,7 +39,10 @@ class ModelTerms:
         self._factors = [(self._name_factor(factor), factor) for factor in by_length]
 
     def _name_factor(self, factor: Factor) -> str:
-        """A column is in backticks if its name alone would also be that of another coefficient."""
+        """Returns the factor's name as it appears in coefficient names.
+
+        A column is in backticks if its name alone would also be that of another coefficient.
+        """
         quoted = f"`{factor}`"
         is_quoted = not factor.function and any(quoted in row["term"] for row in self._model["coefficients"])
         return quoted if is_quoted else str(factor)
@@ -61,7 +64,7 @@ class ModelTerms:
         return [row for row in self.rows() if self.is_effect(row) and (with_hidden or row["estimate"] is not None)]
 
     def is_effect(self, row: Json) -> bool:
-        """The intercept and the coefficients of a spline's basis are no effects."""
+        """Returns whether a coefficient is an effect, unlike the intercept and the coefficients of a spline basis."""
         parts = self.match(row["term"])
         return bool(parts) and all(part.factor.function != "spline" for part in parts)
 

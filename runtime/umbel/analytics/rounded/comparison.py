@@ -110,7 +110,10 @@ def _ratio(above: Floats, below: Any) -> Floats:
 
 
 def _smd_of_shares(first: _Shares, second: _Shares) -> _Smd:
-    """Yang and Dalton's distance is 2√(s / (2 - s)), where s sums (a - b)² / (a + b) over the levels' shares."""
+    """Returns the standardized difference of a categorical column between two groups, with its bounds.
+
+    Yang and Dalton's distance is 2√(s / (2 - s)), where s sums (a - b)² / (a + b) over the levels' shares.
+    """
 
     def terms(a: Floats, b: Floats) -> Floats:
         return _ratio((a - b) ** 2, a + b)

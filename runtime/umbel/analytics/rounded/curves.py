@@ -86,7 +86,10 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
 
 
 def _default_grid(grid: TimeGrid, last: int) -> TimeGrid:
-    """A curve that stepped on any day would give the days of single events."""
+    """Coarsens the time grid to about ``MAX_POINTS`` points.
+
+    A curve that stepped on any day would give the days of single events.
+    """
     stride = round_step(max(last, 1) * grid.unit / MAX_POINTS) / grid.unit
     if not math.isclose(stride, round(stride)):
         stride = round_step(max(last, 1) / MAX_POINTS)

@@ -104,7 +104,7 @@ def _summarize_column(
 
 
 def _all_first(entries: Any) -> Any:
-    """The silos send the entry for all rows last, whereas `Numbers` and the result have it first."""
+    """Moves the entry for all rows from the end, where the silos send it, to the front, as in a result."""
     return np.roll(entries, 1, axis=-1)
 
 
@@ -174,7 +174,7 @@ def _statistics(
 
 
 def _for_silos(range_: Range, groups: int) -> list[Any]:
-    """The silos have the entry for all rows last, and None for an open end."""
+    """Converts a range to the silos' format, which has the entry for all rows last, and None for an open end."""
     entry, *ends = range_
     return [entry - 1 if entry else groups, *(float(end) if math.isfinite(end) else None for end in ends)]
 
@@ -231,7 +231,7 @@ class _Entry:
         return self.index, bin_["low"], bin_["high"]
 
     def _beside_mode(self) -> list[Range]:
-        """If most rows share one value, the mean is about the others."""
+        """Returns the ranges on both sides of a value that most rows share, since the mean then describes the rest."""
         distribution = self.column.distributions[self.index]
         mode = distribution.mode()
         if mode is None or 2 * distribution.between(*mode) <= distribution.rows:

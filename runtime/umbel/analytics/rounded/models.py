@@ -181,9 +181,11 @@ class _Terms:
         yield from self._cells_of_numbers(parameter)
 
     def _cells_of_levels(self, parameter: int | None) -> Iterator[Counts]:
-        """These are its levels and their references, at the reference level of each column that its term crosses.
+        """Yields the person counts of the categorical cells on which a parameter rests.
 
-        In `stage * arm`, the coefficient of stage III compares stages I and III among the controls.
+        These are its levels and their references, at the reference level of each column that its term crosses.
+
+        In ``stage * arm``, the coefficient of stage III compares stages I and III among the controls.
         """
         design = self._design
         parts = {} if parameter is None else {part.factor.column: part for part in design.parameters[parameter]}
@@ -202,7 +204,10 @@ class _Terms:
         return [part.index, reference] if part.contrast else [part.index]
 
     def _cells_of_numbers(self, parameter: int | None) -> Iterator[Counts]:
-        """These are the rows in which a numeric parameter is not 0, and those of each value if it has only two."""
+        """Yields the person counts of the numeric cells on which a parameter rests.
+
+        These are the rows in which a numeric parameter is not 0, and those of each value if it has only two.
+        """
         sides = self._headcounts["sides"]
         sums, squares = self._headcounts["powers"]
         # n·Σd² = (Σd)² only if all deviations d are equal, that is, with one value on each side of the mean.
@@ -252,7 +257,7 @@ def _rounded_test(test: dict[str, Any], persons: int, *, is_diagnostic: bool = F
 
 
 def _rounded_row(row: dict[str, Any], persons: int) -> dict[str, Any]:
-    """0 persons hide the row."""
+    """Rounds a coefficient's row according to its person count, or hides it if that count is 0."""
     if not persons:
         return row | HIDDEN
     return row | rounded_estimate(row["estimate"], row["standardError"], persons)

@@ -48,7 +48,7 @@ def round_to_step(value: float, step: float) -> float:
 
 
 def _as_published(persons: float) -> int:
-    """A step that followed from the exact count would give it away."""
+    """Rounds a person count as for publication, since a step derived from the exact count would reveal it."""
     return max(1, COUNT_STEP * round(persons / COUNT_STEP))
 
 
@@ -78,7 +78,10 @@ def is_dominated(second: float, fourth: float) -> bool:
 
 
 def error_step(error: float, persons: float) -> float:
-    """A standard error is often 1 over the root of a count, so it is rounded as coarsely as that count."""
+    """Returns the rounding step for a standard error.
+
+    A standard error is often 1 over the root of a count, so it is rounded as coarsely as that count.
+    """
     return step_above(error * min(0.5, max(0.02, COUNT_STEP / 2 / _as_published(persons))))
 
 

@@ -23,7 +23,7 @@ SUMS = 6  # of w, w², wd and wd² by row, and of (wd)² and (wd)⁴ by person
 
 
 def _shape(layout: AnswerLayout, name: str) -> tuple[int, int]:
-    """A line for each level, or one for the numbers. An entry for all rows, and then one for each group."""
+    """Returns the shape of a column's statistics: (its levels or 1 for numbers, all rows followed by each group)."""
     return len(layout.levels(name)) or 1, 1 + layout.groups
 
 

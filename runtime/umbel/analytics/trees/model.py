@@ -32,7 +32,10 @@ class Feature:
         return self.levels if self.edges is None else len(self.edges) + 1
 
     def binned(self, values: NDArray[np.float64]) -> NDArray[np.uint8]:
-        """A missing value gets the bin after the last. Numbers are compared in float32, as xgboost does."""
+        """Returns each value's bin index.
+
+        A missing value gets the bin after the last. Numbers are compared in float32, as xgboost does.
+        """
         if self.edges is None:
             bins = values if self.levels else np.zeros(len(values))
         else:

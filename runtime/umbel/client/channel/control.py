@@ -22,11 +22,11 @@ class Control:
         self.words = memoryview(mmap.mmap(descriptor, SIZE)).cast("Q")
 
     def stop(self, call: int) -> None:
-        """The call has to return soon, with what it has."""
+        """Asks the call to return soon, with its partial result."""
         self.words[STOPPED] = max(self.words[STOPPED], call)
 
     def drop(self, call: int) -> None:
-        """The call has to return soon, and its result is not wanted."""
+        """Asks the call to return soon, and marks its result as unwanted."""
         self.words[DROPPED] = max(self.words[DROPPED], call)
         self.stop(call)
 

@@ -34,7 +34,10 @@ class Rest:
             log.warning("%s cannot be written: %s; a restart would end this rest", self._file, error.strerror)
 
     def seconds_left(self) -> float:
-        """It is never more than the server has asked for, even if the clock was set back."""
+        """Returns how much longer the device has to stay away.
+
+        It is never more than the server has asked for, even if the clock was set back.
+        """
         try:
             stored = json.loads(self._file.read_bytes())
             left = float(stored["seconds"]) - max(0.0, self._clock() - float(stored["since"]))

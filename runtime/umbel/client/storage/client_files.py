@@ -47,7 +47,7 @@ def _write_state(path: Path, state: State, metadata: Mapping[str, str]) -> None:
 
 
 def _read_state(path: Path) -> State:
-    """The arrays can be changed, and the file stays as it is."""
+    """Maps a state file copy-on-write, so the arrays can be changed without changing the file."""
     return dict(sorted(arrays_in(path, "c").items()))
 
 

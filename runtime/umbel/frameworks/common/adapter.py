@@ -118,7 +118,7 @@ class Adapter(Client):
         self._state: dict[str, Any] = {}  # during a training: the adapter's part of the silo's committed state
 
     def __getstate__(self) -> dict[str, Any]:
-        """A copy of the client is for another silo, and gets a context of its own."""
+        """Omits the context, because a copy of the client is for another silo and gets its own."""
         return {**vars(self), "_user_context": None}
 
     def declare(self, num_examples: Count, stops_early: bool | None) -> Self:
@@ -221,7 +221,7 @@ class Adapter(Client):
         return Evaluation(metrics.examples if isinstance(metrics, CountedMetrics) else count, metrics)
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        """Under differential privacy, one example must have a bounded effect on the metrics."""
+        """Evaluates the held-out data, per example under differential privacy to bound each one's effect."""
         dp_sgd = call_of(ctx).dp_sgd
         if dp_sgd is None:
             return self._measure(parameters, batches, ctx)

@@ -334,8 +334,11 @@ def as_declared(data: Any, names: DataNames) -> Any:
 
 
 def _order_columns(data: Any, names: DataNames) -> Any:
-    """The inputs of a tuple (inputs, targets, …) get only the features. Any other frame may hold its targets too, so
-    its other columns follow the features."""
+    """Puts the feature columns of data frames into the job's order.
+
+    The inputs of a tuple (inputs, targets, …) get only the features. Any other frame may hold its targets too, so its
+    other columns follow the features.
+    """
     if is_frame(data):
         features = names.select_features(data).columns
         return data[[*features, *(name for name in dict.fromkeys(data.columns) if name not in names.features)]]

@@ -105,7 +105,10 @@ def _flatten(config: Mapping[str, Any], prefix: str) -> Settings:
 
 
 def _read_layers(model: Any, prefix: str) -> Settings:
-    """Keras' layers go by their positions, since their names depend on what else the process has built."""
+    """Yields the settings of a Keras model's layers, recursively.
+
+    Keras' layers go by their positions, since their names depend on what else the process has built.
+    """
     for position, layer in enumerate(model.layers):
         path = f"{prefix}layers.{position}."
         if hasattr(layer, "layers"):

@@ -294,7 +294,7 @@ class FlowerClient(Client):
             raise FlowerError(f"spec.strategy: is not the {app_strategy} of the Flower app; write {plan.equivalent}")
 
     def _check_weight(self, weight: int, ctx: Context) -> None:
-        """The server has fixed this silo's weight before the round."""
+        """Raises ReturnError if the app's weight differs from the weight that the server fixed before the round."""
         declared = self.num_examples(ctx)
         if weight != declared:
             raise ReturnError(
@@ -304,7 +304,7 @@ class FlowerClient(Client):
 
 
 def is_buffer(name: str, array: Array) -> bool:
-    """Flower does not mark what is not trained."""
+    """Infers from its name and dtype whether an array is untrained, since Flower does not mark such arrays."""
     return name.endswith(BATCH_NORM) or not is_float(array.dtype)
 
 

@@ -175,7 +175,10 @@ class RoundConfigs:
             vars(self._strategy).update({f"fraction_{phase}": 1.0, f"min_{phase}_nodes": 1, f"min_{phase}_clients": 1})
 
     def get_config(self, kind: str, round_: int, arrays: Arrays) -> dict[str, Any]:
-        """May reseed the global generators, since a random configuration has to be the same in all silos."""
+        """Returns the strategy's training or evaluation configuration for a round.
+
+        May reseed the global generators, since a random configuration has to be the same in all silos.
+        """
         # Round 1 has the indices 0 for training and 1 for evaluation, round 2 has 2 and 3.
         index = 2 * (max(round_, 1) - 1) + (kind == EVALUATE)
         while len(self._configs) <= index:

@@ -97,7 +97,10 @@ def check_mods(client_app: Any) -> None:
 
 
 def _iter_closure_values(handler: object) -> Iterator[object]:
-    """Flower keeps the mods of a single function only in the closures that it wraps around it."""
+    """Yields the values that Flower's wrappers around a handler have captured, recursively.
+
+    Flower keeps the mods of a single function only in the closures that it wraps around it.
+    """
     if inspect.isfunction(handler) and handler.__module__.startswith("flwr."):
         for cell in handler.__closure__ or ():
             yield cell.cell_contents

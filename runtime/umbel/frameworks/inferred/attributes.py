@@ -86,7 +86,11 @@ class Attributes(CarriedValues):
         self._obstacle = ""
 
     def leave_in_process(self, reason: str) -> None:
-        """From now on nothing is stored or put back. ``reason`` completes "Umbel does not save it …"."""
+        """Stops saving and restoring the attributes.
+
+        Args:
+            reason: Completes the sentence "Umbel does not save it …".
+        """
         self._obstacle = self._obstacle or reason
 
     def read(self) -> bytes:
@@ -147,7 +151,7 @@ class Attributes(CarriedValues):
                 yield path, vars(self._owners[owner]), name
 
     def _marks(self) -> dict[str, Any]:
-        """A module's buffers that do not travel count as attributes."""
+        """Returns a change marker for each attribute, by path. Non-persistent buffers count as attributes."""
         marks = {}
         for prefix, owner in self._owners.items():
             own = vars(owner)

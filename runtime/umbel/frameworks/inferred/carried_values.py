@@ -55,7 +55,11 @@ class CarriedValues(ABC):
 
     @contextlib.contextmanager
     def training(self, state: dict[str, Any], ctx: Context, user: object = None) -> Iterator[None]:
-        """Applies to one round's training. ``state`` is the adapter's part of the silo's state."""
+        """Restores the values before one round's training, and saves them afterwards.
+
+        Args:
+            state: The adapter's part of the silo's state.
+        """
         self.restore(state, ctx, user)
         self._holds = None
         if self._lost_change:
@@ -71,7 +75,7 @@ class CarriedValues(ABC):
 
     @contextlib.contextmanager
     def evaluating(self, state: Mapping[str, Any], ctx: Context, user: object = None) -> Iterator[None]:
-        """Applies to one evaluation. That commits no state, so what it changes is kept in the silo's folder."""
+        """Restores the values for one evaluation, which commits no state, so its changes go to the silo's folder."""
         digest = self.restore(state, ctx, user)
         before = self.read()
         yield
@@ -84,7 +88,7 @@ class CarriedValues(ABC):
 
     @contextlib.contextmanager
     def rehearsing(self) -> Iterator[None]:
-        """The block sees the initial values, as the script's first call did, and leaves no trace."""
+        """Temporarily resets the values to what the script's first call saw, and discards the block's changes."""
         present = self.read()
         self.write(b"")
         yield

@@ -71,7 +71,10 @@ class OptaxStates:
                     found[name].assign(before[name].value)
 
     def _found(self, given: Container[str] = ()) -> dict[str, ScriptVariable]:
-        """A state that was ``given`` may now hold plain numbers, as after `state.hyperparams[name] = 0.1`."""
+        """Returns the script's variables that hold an optimizer state for training.
+
+        A state that was ``given`` may now hold plain numbers, as after `state.hyperparams[name] = 0.1`.
+        """
         found = script_variables(self._train, _has_named_tuple)
         found = {name: it for name, it in found.items() if _is_state(it.value, plain=name in given)}
         return {name: variable for name, variable in found.items() if name not in self._of_evaluate}

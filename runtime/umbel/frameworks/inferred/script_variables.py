@@ -50,7 +50,7 @@ class ScriptScope:
         self._globals = getattr(function, "__globals__", {})
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A client can be pickled, but a module's globals cannot."""
+        """Pickles only the constructor's arguments, because a client must be picklable and module globals are not."""
         return type(self), (self._train, *self._beside)
 
     def defines(self, kind: type) -> bool:
@@ -98,7 +98,10 @@ class ScriptScope:
         return dict(sorted(files.items()))
 
     def _is_users(self, table: dict[str, Any]) -> bool:
-        """An installed package is the user's only if `train` is a part of it."""
+        """Returns whether these module globals belong to the user's code.
+
+        An installed package is the user's only if ``train`` is a part of it.
+        """
         package, own = (str(file.get("__name__")).partition(".")[0] for file in (table, self._globals))
         if package in FRAMEWORKS or "__name__" not in table:
             return False

@@ -207,7 +207,10 @@ class JaxAdapter(Adapter):
 
 
 def _unchecked_solver_notice(ctx: Context) -> Remark:
-    """An optimizer of JAX is any function of arrays, so there are no settings to compare with FedNova's."""
+    """Returns a notice that names the optimizer that FedNova assumes.
+
+    An optimizer of JAX is any function of arrays, so there are no settings to compare with FedNova's.
+    """
     line = "optax.sgd(rate), without momentum"
     momentum = ctx.strategy_parameters.get("momentum")
     if momentum:

@@ -105,7 +105,10 @@ class TorchAdapter(Adapter, ModelBuilder):
             yield self._variables.declaration()
 
     def num_examples(self, ctx: Context) -> int:
-        """A silo counts when it joins, so a wrong ``keep`` is refused before round 1."""
+        """Counts the examples, and validates `keep` and the model.
+
+        A silo counts when it joins, so a wrong ``keep`` is refused before round 1.
+        """
         self._variables.check(ctx)
         count = super().num_examples(ctx)
         TorchAdapter.check_model(self, self._same_context(ctx))  # a job that starts from a file may skip it
@@ -116,11 +119,14 @@ class TorchAdapter(Adapter, ModelBuilder):
             self._script_state(job)
 
     def __getstate__(self) -> dict[str, Any]:
-        """A copy of the client makes a module of its own when it needs one."""
+        """Omits the module, because a copy of the client builds its own when needed."""
         return {**super().__getstate__(), "_module_slot": []}
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Self:
-        """If the script has made an optimizer for its module, the clients of a simulation take turns with that one."""
+        """Copies the client, but shares a module to which the script itself refers.
+
+        If the script has made an optimizer for its module, the clients of a simulation take turns with that one.
+        """
         memo[id(self._keeps_optimizers)] = self._keeps_optimizers
         if self._script_refers_to_module:
             memo[id(self._source)] = self._source
@@ -140,7 +146,7 @@ class TorchAdapter(Adapter, ModelBuilder):
         return bool(self._variables.objects) or kept_optimizers.is_referred_to(self._source)
 
     def share_with(self, another: Self) -> None:
-        """Virtual clients share the module, which is restored for each, and gets other weights."""
+        """Lets another virtual client use this module, which is restored and gets other weights for each client."""
         another._in_population = True
         if self._module_is_same_for_all:
             another._module_slot = self._module_slot
@@ -432,9 +438,8 @@ class TorchAdapter(Adapter, ModelBuilder):
         return self._module_slot[0]
 
     def _new_module(self, ctx: Context) -> torch.nn.Module:
-        seed_globals(
-            ctx.seed, round_=0, silo=""
-        )  # as at the server, because frozen weights do not travel and must be equal
+        # As at the server, because frozen weights do not travel and must be equal.
+        seed_globals(ctx.seed, round_=0, silo="")
         module = self._source if isinstance(self._source, torch.nn.Module) else call_factory(self._source, ctx)
         if not isinstance(module, torch.nn.Module):
             raise TypeError(f"the model's factory returned a {type(module).__name__}; return the module alone")

@@ -113,7 +113,10 @@ class LossClient(TorchAdapter):
         self._optimizer: torch.optim.Optimizer | None = None
 
     def num_examples(self, ctx: Context) -> int:
-        """With ``persons``, the number of rows stays in the silo: it would tell how many rows one person has."""
+        """Returns the number of privacy units, which are rows or persons.
+
+        With ``persons``, the number of rows stays in the silo: it would tell how many rows one person has.
+        """
         if self._persons is None:
             return super().num_examples(ctx)
         ctx = self._same_context(ctx)
@@ -156,7 +159,7 @@ class LossClient(TorchAdapter):
         )
 
     def _prepare_dp_sgd(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
-        """There is no script whose loop would have to be made private."""
+        """Does nothing, because there is no script loop to make private."""
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         training = self._new_training(ctx)

@@ -103,8 +103,10 @@ class ManagedModule:
         return self._module
 
     def _sync_replaced_tensors(self) -> None:
-        """A call may have replaced a tensor, by assignment, by pruning or by moving a buffer to a GPU. Gives the
-        original tensor object the values and the device of its replacement."""
+        """Gives each original tensor object the values and the device of its replacement.
+
+        A call may have replaced a tensor by assignment, by pruning or by moving a buffer to a GPU.
+        """
         self.refuse_sharded()
         current_tensors = unwrapped_state_dict(self._module)
         with torch.no_grad():

@@ -228,7 +228,10 @@ class TorchMany(Client, ModelBuilder):
         return self._module
 
     def _build_module(self, ctx: Context | Cohort) -> torch.nn.Module:
-        """One module serves a whole cohort, so the factory learns nothing of a client, not even in a real silo."""
+        """Calls the factory with a context that names no client.
+
+        One module serves a whole cohort, so the factory learns nothing of a client, not even in a real silo.
+        """
         module: torch.nn.Module = build(self._factory, Context(config=ctx.config, seed=ctx.seed, data=ctx.data))
         return module
 

@@ -151,7 +151,10 @@ class SubmoduleSnapshot:
         return device if isinstance(device, torch.device) else None
 
     def move_to(self, device: torch.device | None) -> None:
-        """After `reset`, such attributes follow the parameters, which have stayed where the script put them."""
+        """Updates the attributes in which the module tracks its device.
+
+        After ``reset``, such attributes follow the parameters, which have stayed where the script put them.
+        """
         if device is not None and self.tracked_device() != device:
             self._module.to(device)
 

@@ -25,7 +25,10 @@ from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
 
 def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
-    """The strategy derives the mean gradient from the model's change, which is wrong for any other kind of step."""
+    """Raises Unsupported unless the optimizer is SGD with this learning rate and no momentum.
+
+    The strategy derives the mean gradient from the model's change, which is wrong for any other kind of step.
+    """
     groups = optimizer.param_groups
     if not isinstance(optimizer, torch.optim.SGD):
         mismatch = type(optimizer).__name__

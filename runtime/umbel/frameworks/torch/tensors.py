@@ -83,7 +83,10 @@ def group_tied_names(tensors: Mapping[str, torch.Tensor]) -> list[list[str]]:
 
 
 def _strip_wrappers(name: str, wrapper_paths: list[str]) -> str:
-    """With a wrapper at "encoder", "encoder.module._orig_mod.weight" becomes "encoder.weight"."""
+    """Removes the parts of a tensor's name that parallel and compiled wrappers have added.
+
+    With a wrapper at "encoder", "encoder.module._orig_mod.weight" becomes "encoder.weight".
+    """
     # Inner wrappers come first, since their paths contain the prefixes of outer ones.
     for path in sorted(wrapper_paths, key=len, reverse=True):
         inner = f"{path}.module." if path else "module."

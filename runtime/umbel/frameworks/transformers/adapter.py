@@ -194,7 +194,10 @@ class TransformersAdapter(TrainerAdapter):
         return super()._measure(parameters, batches, ctx)
 
     def _capture_reference(self, ctx: Context) -> ReferenceWeights:
-        """The first call has to come before the module gets the weights of a round."""
+        """Returns the module's reference weights, which the first call captures.
+
+        The first call has to come before the module gets the weights of a round.
+        """
         managed = self._managed_module(ctx)
         if managed not in _references:
             _references[managed] = ReferenceWeights(managed.restore(self._client_token))

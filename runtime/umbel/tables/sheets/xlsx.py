@@ -61,7 +61,9 @@ class XlsxLoader:
         return sheet
 
     def _may_lack_results(self, sheet: Sheet) -> bool:
-        """XlsxWriter stores 0 for each formula that it was given no result for.
+        """Returns whether the sheet's formulas may never have been calculated.
+
+        XlsxWriter stores 0 for each formula that it was given no result for.
 
         Other libraries also ask for a new calculation, but one result shows that they have calculated the sheet.
         """
@@ -69,7 +71,7 @@ class XlsxLoader:
         return bool(XLSXWRITER.search(book)) or (b'fullCalcOnLoad="1"' in book and not sheet.calculated)
 
     def _restore_early_dates(self, name: str, sheet: Sheet) -> None:
-        """Of a date before 1900, calamine keeps only the time of day."""
+        """Reads dates before 1900 from the sheet's XML, because calamine keeps only their time of day."""
         rows = (row.values() if isinstance(row, dict) else row for row in sheet.rows.values())
         if not any(datetime.time in map(type, row) for row in rows):
             return

@@ -98,7 +98,10 @@ def _create_engine(address: str, password: str | None) -> Engine:
 
 
 def _parse_url(address: str) -> URL:
-    """Also takes the forms that PostgreSQL's own clients know. Raises ArgumentError or ValueError."""
+    """Parses a database URL, including the forms that PostgreSQL's own clients accept.
+
+    An invalid URL raises ArgumentError or ValueError.
+    """
     location, options = split_options(re.sub(r"^postgres(?=[+:])", "postgresql", address))
     options = options.replace("@", "%40")  # SQLAlchemy would take what precedes it for a user and a password
     several = HOSTS_WITH_PORTS.fullmatch(location)

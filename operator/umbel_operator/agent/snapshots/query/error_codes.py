@@ -49,7 +49,10 @@ def find_cause(error: BaseException, dialect: str) -> Cause:
 
 
 def _code_of(error: BaseException) -> int | str | None:
-    """Most drivers give it as the first argument. That is a pair in pymssql, and an object in oracledb."""
+    """Returns the driver's error code, or None.
+
+    Most drivers give it as the first argument. That is a pair in pymssql, and an object in oracledb.
+    """
     first = error.args[0] if error.args else None
     if isinstance(first, tuple) and first:
         first = first[0]

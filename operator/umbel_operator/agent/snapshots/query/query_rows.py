@@ -67,7 +67,10 @@ class QueryRows:
 
 
 def csv_line(values: Iterable[object]) -> bytes:
-    """As in PostgreSQL's CSV, NULL is an empty cell, and empty text is a pair of quotes."""
+    """Encodes one row as a CSV line.
+
+    As in PostgreSQL's CSV, NULL is an empty cell, and empty text is a pair of quotes.
+    """
     return (",".join(map(_cell_of, values)) + "\n").encode()
 
 

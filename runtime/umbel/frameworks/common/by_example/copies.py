@@ -26,7 +26,10 @@ def split_into_examples(held_out: Any) -> Iterator[Example]:
 
 
 def _repeat_in_list(batch: Any, rows: int, row: int, count: int) -> Loader:
-    """A list may hold examples in place of batches. These have a scalar, such as a label."""
+    """Returns a list loader with ``count`` copies of one row.
+
+    A list may hold examples in place of batches. These have a scalar, such as a label.
+    """
     if isinstance(batch, Mapping):
         columns = list(batch.values())
     else:

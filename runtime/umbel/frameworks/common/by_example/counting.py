@@ -225,13 +225,19 @@ def _is_checkable(mean: float | None) -> bool:
 
 
 def _is_tiny(name: str, mean: Any) -> bool:
-    """Such a value may be a rounding error, or what smoothing adds to a Dice of 0. Both depend on the batch's size."""
+    """Returns whether a mean other than the accuracy is practically zero.
+
+    Such a value may be a rounding error, or what smoothing adds to a Dice of 0. Both depend on the batch's size.
+    """
     return name != ACCURACY and bool(abs(mean) <= ROUNDING)
 
 
 def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
-    """Fewer copies have to give a metric fewer labels. They do not if the script reads data of its own, or collects
-    labels from call to call. One row would then be in the counts of all examples."""
+    """Checks that a metric counts only the labels that ``evaluate`` was given.
+
+    Fewer copies have to give a metric fewer labels. They do not if the script reads data of its own, or collects labels
+    from call to call. One row would then be in the counts of all examples.
+    """
     many, few = (evaluate(example(count)).get(name) for count in (2 * COPIES, COPIES))
     if isinstance(many, Pooled) and isinstance(few, Pooled):
         labels = sum(few.cells.values())

@@ -72,7 +72,7 @@ class JobCounters:
 
     @contextlib.contextmanager
     def shown_to(self, callbacks: list[Any]) -> Iterator[None]:
-        """Applies to one call of `fit` with these callbacks of the script's own."""
+        """Shows the whole job's counters to the script's own callbacks during one call of ``fit``."""
         callbacks = [callback for callback in callbacks if not is_progress_bar(callback)]
         with contextlib.ExitStack() as undo:
             for callback in callbacks:

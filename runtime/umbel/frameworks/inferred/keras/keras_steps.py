@@ -88,7 +88,7 @@ def steps_of(optimizer: Any) -> int:
 
 
 def has_value(variable: Any) -> bool:
-    """A step of JAX can take a variable's array without giving one back."""
+    """Returns whether the variable still has its array, which a JAX step can take without giving one back."""
     return variable._value is not None and not getattr(variable._value, "is_deleted", bool)()
 
 

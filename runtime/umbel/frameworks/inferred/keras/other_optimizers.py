@@ -49,7 +49,7 @@ SET_UP_ONCE = Remark(
 
 
 def inner(optimizer: Any) -> Any:
-    """Mixed precision wraps the optimizer."""
+    """Returns the optimizer without its mixed-precision wrapper."""
     return getattr(optimizer, "inner_optimizer", optimizer)
 
 
@@ -99,7 +99,10 @@ class OtherOptimizers:
 
     @contextlib.contextmanager
     def evaluating(self, state: Mapping[str, Any]) -> Iterator[None]:
-        """An evaluation commits nothing, so what it changes stays in the process."""
+        """Gives the optimizers the silo's state for one evaluation.
+
+        An evaluation commits nothing, so what it changes stays in the process.
+        """
         with self._in_place(state) as changed:
             yield
             self._in_process |= dict.fromkeys(changed(or_built=False), OF_EVALUATE)
@@ -191,7 +194,10 @@ class OtherOptimizers:
         )
 
     def _restore(self, optimizer: Any, prefix: str, state: Mapping[str, Any]) -> None:
-        """An optimizer gets most of its variables at its first step, so the state also says which weights it trains."""
+        """Loads an optimizer's stored variables, and builds it first if necessary.
+
+        An optimizer gets most of its variables at its first step, so the state also says which weights it trains.
+        """
         weights = self._model.weights
         places = state.get(f"{prefix}weights")
         if places is not None and not optimizer.built:
@@ -239,7 +245,10 @@ def _settings(optimizer: Any, with_variables: bool) -> Iterator[tuple[str, Any]]
 
 
 def _checksums(optimizer: Any) -> set[tuple[int, int]]:
-    """The count of steps alone would not show a use, because a script may reset it to restart a schedule."""
+    """Returns a checksum of each of the optimizer's variables, to detect whether it was used.
+
+    The count of steps alone would not show a use, because a script may reset it to restart a schedule.
+    """
     return {
         (id(variable), zlib.crc32(value_of(variable).tobytes()))
         for variable in optimizer.variables

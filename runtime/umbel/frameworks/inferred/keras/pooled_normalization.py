@@ -96,7 +96,7 @@ class PooledNormalization:
 
     @contextlib.contextmanager
     def collecting(self, received: Mapping[str, Any], state: dict[str, Any], ctx: Context) -> Iterator[None]:
-        """Applies to one round's training. Once the silos have sent statistics, `adapt` only measures."""
+        """Intercepts ``adapt`` during one round's training. Once the silos have sent statistics, it only measures."""
         expected = self.values()
         last = f"{self.buffer}/round"
         in_turn = state.get(last, ctx.round - 1) == ctx.round - 1 and self.buffer in state
@@ -145,5 +145,8 @@ class PooledNormalization:
         return rows
 
     def _rounds(self, arrays: Mapping[str, Any]) -> int:
-        """The first count is a fraction if only some of the silos have adapted the layer."""
+        """Returns how many rounds have contributed statistics.
+
+        The first count is a fraction if only some of the silos have adapted the layer.
+        """
         return math.ceil(arrays[self.buffer].flat[0] - 1e-4) if self.buffer in arrays else 0

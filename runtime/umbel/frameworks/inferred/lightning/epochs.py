@@ -152,7 +152,10 @@ class Epochs:
                 tensor.copy_(values)
 
     def _step(self, scheduler: LRScheduler, module: Any) -> None:
-        """The module's hook may need what exists only during a training, such as a logged metric."""
+        """Replays one scheduler step through the module's hook, or directly if the hook fails.
+
+        The module's hook may need what exists only during a training, such as a logged metric.
+        """
         before = optimizer_state.position(scheduler)
         try:
             module.lr_scheduler_step(scheduler, None)

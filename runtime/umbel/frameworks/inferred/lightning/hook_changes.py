@@ -98,8 +98,10 @@ class HookChanges:
             vars(self._module).update(own)
 
     def _train_start(self, hook: Callable[[], None]) -> None:
-        """A plain script calls this hook once, so what it does in each round must neither add up nor undo what
-        came later."""
+        """Calls ``on_train_start``, and then restores the state that earlier rounds have left.
+
+        A plain script calls this hook once, so what it does in each round must neither add up nor undo what came later.
+        """
         self._restore_modes(BEFORE_START)
         replayed = self._settings()
         hook()
@@ -205,7 +207,10 @@ class HookChanges:
 
 
 def _numeric_settings(group: dict[str, Any]) -> dict[str, float]:
-    """The learning rate may be a tensor, and is None in optimizers that choose it themselves."""
+    """Returns a parameter group's tracked settings as floats.
+
+    The learning rate may be a tensor, and is None in optimizers that choose it themselves.
+    """
     return {name: float(group[name]) for name in SETTINGS if group.get(name) is not None}
 
 

@@ -68,7 +68,7 @@ class AddedParameters(TrainerPart):
         self._undo.callback(vars(self._optimizer).pop, "add_param_group", None)
 
     def _add_again(self, restored: list[dict[str, Any]], param_group: dict[str, Any]) -> None:
-        """A script may add its group to the optimizer of each round. That replaces the restored one."""
+        """Adds a parameter group in place of its restored copy, since a script may add its group in every round."""
         given = param_group["params"]
         groups = self._optimizer.param_groups
         param_group["params"] = [given] if isinstance(given, torch.Tensor) else list(given)
@@ -92,7 +92,10 @@ class AddedParameters(TrainerPart):
         return [[places.get(parameter) for parameter in group["params"]] for group in self._optimizer.param_groups]
 
     def _scheduled_groups(self) -> int:
-        """A hook may extend a scheduler for its group. The next round's scheduler would then fail on that group."""
+        """Counts the parameter groups that the trainer's schedulers cover.
+
+        A hook may extend a scheduler for its group. The next round's scheduler would then fail on that group.
+        """
         configs = self._module.trainer.lr_scheduler_configs
         return sum(len(getattr(config.scheduler, "base_lrs", ())) for config in configs)
 
@@ -134,14 +137,20 @@ class OwnSchedulers(TrainerPart):
         return {} if ended else entry
 
     def _states(self) -> list[dict[str, Any]]:
-        """Other objects are left out, because one may refer to the whole module."""
+        """Returns the plain values in each scheduler's state.
+
+        Other objects are left out, because one may refer to the whole module.
+        """
         return [
             {name: value for name, value in scheduler.state_dict().items() if all(map(_is_plain, tree_leaves(value)))}
             for scheduler in self._schedulers
         ]
 
     def _find_schedulers(self) -> list[Any]:
-        """A scheduler marks its optimizer's groups. Only then is it worth a search through all live objects."""
+        """Returns the optimizer's schedulers that are not replayed or stored elsewhere.
+
+        A scheduler marks its optimizer's groups. Only then is it worth a search through all live objects.
+        """
         trainer = self._module.trainer
         optimizer = self._optimizer
         configs = trainer.lr_scheduler_configs

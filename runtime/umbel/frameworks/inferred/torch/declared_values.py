@@ -83,7 +83,7 @@ def _refill(kept: dict[Any, Any], saved: dict[Any, Any]) -> None:
 
 
 def _in_place(present: Any, saved: Any) -> Any:
-    """A trained tensor stays the same object, because an optimizer may hold it."""
+    """Returns the value to restore. A trained tensor is updated in place, because an optimizer may hold it."""
     if isinstance(present, torch.Tensor) and present.requires_grad and present.is_leaf and torch.is_tensor(saved):
         present.data = saved.data.to(present.device)
         return present

@@ -90,7 +90,7 @@ class KeptOptimizer:
         return digest
 
     def release(self) -> None:
-        """From now on the script changes the state."""
+        """Marks the optimizer's state as unknown, because the script is about to change it."""
         self._record.holds = None
 
     def save(self) -> Any | None:
@@ -171,7 +171,10 @@ class KeptOptimizers:
         return bool(self._kept)
 
     def _optimizers_by_name(self, ctx: Context) -> dict[str, KeptOptimizer]:
-        """Each of several ranks may have a state of its own, of which the silo would store one. So theirs is left."""
+        """Returns the optimizers to store, by their keys in the silo's state.
+
+        With several ranks there are none: each rank may have its own state, and the silo would store only one.
+        """
         return {f"optimizer/{n}": kept for n, kept in enumerate(self._kept) if kept.is_stored and ctx.world_size == 1}
 
     @contextlib.contextmanager

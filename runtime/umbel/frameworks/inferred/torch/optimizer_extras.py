@@ -95,7 +95,10 @@ def _may_wrap(kind: type) -> bool:
 
 
 def _numbers(wrapper: object) -> dict[str, Any]:
-    """An optimizer's flags are left out, because they say what this process has set up."""
+    """Returns a wrapper's numeric attributes.
+
+    An optimizer's flags are left out, because they say what this process has set up.
+    """
     return {
         name: value
         for name, value in getattr(wrapper, "__dict__", {}).items()

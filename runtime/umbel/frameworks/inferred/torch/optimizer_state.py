@@ -189,7 +189,7 @@ def _in_attributes(optimizer: Optimizer) -> list[Optimizer]:
 
 
 def _copy_if_tensor(setting: Any) -> Any:
-    """A scheduler changes a learning rate in place if it is a tensor."""
+    """Clones a tensor setting, because a scheduler changes a tensor learning rate in place."""
     return setting.detach().clone() if isinstance(setting, torch.Tensor) else setting
 
 

@@ -297,7 +297,7 @@ class OptimizersMadeInTrain:
         return [kept for kept in (*self._earlier, *self._alive().values()) if isinstance(kept, Optimizer)]
 
     def _scheduled_groups(self) -> int:
-        """A scheduler marks the groups of its optimizer when it is made."""
+        """Counts the parameter groups that have a scheduler, which sets their ``initial_lr`` when it is created."""
         return sum("initial_lr" in group for optimizer in self._optimizers() for group in optimizer.param_groups)
 
     def _forget_replaced(self) -> None:

@@ -73,7 +73,10 @@ class ScriptVariables:
             raise Unsupported(f"keep works neither under DP-SGD nor with several ranks; remove it, and {BY_ROUND}")
 
     def declared(self, module: torch.nn.Module) -> DeclaredValues:
-        """The module's own optimizers and their schedulers are left to `KeptOptimizers`."""
+        """Returns the carrier for the objects that the script declares in ``keep``.
+
+        The module's own optimizers and their schedulers are left to ``KeptOptimizers``.
+        """
         if self._declared is None:
             self._declared = DeclaredValues("kept", [kept for kept in self.objects if not _trains(kept, module)])
         return self._declared
@@ -119,7 +122,11 @@ class ScriptState:
 
     @contextlib.contextmanager
     def training(self, state: dict[str, Any], ctx: Context, guest: object) -> Iterator[None]:
-        """Applies to one round's training. ``guest`` identifies a silo that shares the module with others."""
+        """Restores the script's state before one round's training, and saves it afterwards.
+
+        Args:
+            guest: Identifies a silo that shares the module with others.
+        """
         self._has_keep &= _can_carry(ctx)
         with contextlib.ExitStack() as stack:
             for part, user in self._users(guest):
@@ -135,7 +142,7 @@ class ScriptState:
 
     @contextlib.contextmanager
     def epoch(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
-        """Applies to one call of `train`, and gives a notice if it does not freeze what the last call has frozen.
+        """Watches one call of ``train``, and gives a notice if it does not freeze what the last call has frozen.
 
         A plain script may freeze a layer once and for all. Umbel resets it before each call, and scripts rely on that.
         """
@@ -277,7 +284,7 @@ def _trains(kept: Any, module: torch.nn.Module) -> bool:
 
 
 def _is_unwatched(value: object) -> bool:
-    """The numbers of a module, of an optimizer and of its wrapper are carried elsewhere."""
+    """Returns False for modules, schedulers, optimizers and their wrappers, whose numbers are carried elsewhere."""
     held = attributes_of(value).values()
     wraps = hasattr(type(value), "step") and any(isinstance(part, torch.optim.Optimizer) for part in held)
     return not (
@@ -286,7 +293,7 @@ def _is_unwatched(value: object) -> bool:
 
 
 def _is_metric(kind: type) -> bool:
-    """A metric of torchmetrics counts for the log, and its numbers are useless without its tensors."""
+    """Returns whether this is a torchmetrics class, whose counts serve the log and are useless without its tensors."""
     return any(base.__module__.startswith("torchmetrics.") for base in kind.__mro__)
 
 

@@ -79,10 +79,13 @@ def _set_up(trainer: Any) -> object:
 
 @contextlib.contextmanager
 def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any], ctx: Context) -> Iterator[None]:
-    """Applies to one round's training. Within ``of_job``, the trainer has the counters of the whole job.
+    """Lets the script's callbacks continue from the previous round during one round's training.
 
-    A callback that can stop the training keeps the round's counters, or it would stop each later round at once.
-    So does one that cannot be saved, which may set itself up at step 0. Checkpoints are named after these counters too.
+    A callback that can stop the training keeps the round's counters, or it would stop each later round at once. So does
+    one that cannot be saved, which may set itself up at step 0. Checkpoints are named after these counters too.
+
+    Args:
+        of_job: A context manager within which the trainer has the whole job's counters.
     """
     handler = trainer.callback_handler
     own = own_callbacks(trainer)

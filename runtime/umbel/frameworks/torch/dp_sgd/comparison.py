@@ -103,7 +103,10 @@ class _Trial:
         self._reseed = reseed
 
     def compare(self, items: list[Any]) -> list[Remark]:
-        """A gradient that is not finite gives no remark, since every comparison with it is false."""
+        """Compares the summed per-example gradients with the batch's gradient, and returns a remark if they differ.
+
+        A gradient that is not finite gives no remark, since every comparison with it is false.
+        """
         sums = [torch.zeros_like(parameter) for parameter in self._parameters]
         norm_sum = 0.0
         for item in items:

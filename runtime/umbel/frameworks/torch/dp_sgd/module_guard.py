@@ -90,7 +90,10 @@ def _are_equal(current: Tensor, expected: Tensor) -> bool:
 
 
 def _refuse_batch_statistics(path: str, layer: nn.Module, _: Any) -> None:
-    """With stored statistics and in evaluation mode, BatchNorm treats each example by itself."""
+    """Rejects a BatchNorm layer that is about to use the statistics of its batch.
+
+    With stored statistics and in evaluation mode, BatchNorm treats each example by itself.
+    """
     if layer.training or layer.running_mean is None:
         raise refusal(refusals.BATCH_NORM, f"the {type(layer).__name__} {path!r}")
 

@@ -120,7 +120,10 @@ class PerExampleHooks:
     @contextlib.contextmanager
     def attached(self) -> Iterator[None]:
         def after_forward(layer: nn.Module, inputs: tuple[Any, ...], output: Any) -> Any:
-            """A copy of the module has this hook too. A method would be copied with all that it refers to."""
+            """Handles the forward pass of the original module's layers only.
+
+            A copy of the module has this hook too. A method would be copied with all that it refers to.
+            """
             return self._after_forward(layer, inputs, output) if layer in self._layers else None
 
         def before_recurrent(_: nn.Module, inputs: tuple[Any, ...]) -> None:

@@ -126,7 +126,10 @@ def _identity(microbatch: UnitGroup) -> UnitGroup:
 
 
 def _stack_examples(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[ExampleStack]:
-    """A script's `collate_fn` gets one example at a time, so that not even its padding depends on the others."""
+    """Collates each example into a batch of one, and stacks batches of the same shape for vmap.
+
+    A script's ``collate_fn`` gets one example at a time, so that not even its padding depends on the others.
+    """
     if items and collate is data.default_collate:  # which only stacks, and is much faster for all at once
         with contextlib.suppress(RuntimeError):  # the examples differ in shape
             leaves, structure = tree_flatten(collate(items))

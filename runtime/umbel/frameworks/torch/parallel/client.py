@@ -213,7 +213,10 @@ class ParallelClient(TorchAdapter, LedClient):
         return module if self._uses_trainer else DistributedDataParallel(module)  # a trainer applies DDP itself
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
-        """A DistributedSampler repeats its order unless it is told the epoch, which `train` does not know."""
+        """Yields the round's epochs, and sets each epoch's number on the distributed sampler.
+
+        A DistributedSampler repeats its order unless it is told the epoch, which ``train`` does not know.
+        """
         sampler = find_distributed_sampler(loader, ctx.world_size)
         earlier_epochs = max(0, ctx.round - 1) * math.ceil(self._round_length(ctx)[0])
         for number, epoch in enumerate(super()._epochs_of(loader, ctx), earlier_epochs):
