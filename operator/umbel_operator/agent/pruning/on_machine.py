@@ -51,7 +51,7 @@ def find_folders(
 
 
 def _removable_paths(folder: Path) -> list[Path]:
-    paths = []
+    paths: list[Path] = []
     for path in folder.iterdir():
         if path.name == STATE and _is_folder(path):
             paths += (inner for inner in path.iterdir() if inner.name not in PRIVACY_FILES)

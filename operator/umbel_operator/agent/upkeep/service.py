@@ -59,7 +59,7 @@ def read_variables(text: str) -> dict[str, str]:
     for keyword, line in re.findall(r"^(Environment=|export )(.*)", text, re.MULTILINE):
         with contextlib.suppress(ValueError):  # somebody has edited it
             words = shlex.split(line if keyword == "export " else line.replace("%%", "%"))
-            variables.update(word.split("=", 1) for word in words)
+            variables.update(word.partition("=")[::2] for word in words)
     return {name: value for name, value in variables.items() if name in KEPT}
 
 
