@@ -11,7 +11,6 @@ import click
 
 from umbel.common.script_command import as_it_runs
 from umbel.errors import CliError
-from umbel.images import base
 from umbel_operator.agent.audit.approved_images import ImageAnswer, digest_of, repository_of
 from umbel_operator.agent.decisions.policy import allows_image
 from umbel_operator.agent.settings.site import SiteFile
@@ -80,6 +79,8 @@ def _refuse_unless_image_runs(request: ApprovalRequest, site: SiteFile) -> None:
 
 
 def _nothing_reviewed(request: ApprovalRequest) -> str:
+    from umbel.images import base  # slow to import, and needed only here
+
     repository = repository_of(request.image)
     client_image = base.name_published() or base.name_beside(repository)
     return escaped(
