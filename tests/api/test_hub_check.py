@@ -67,11 +67,15 @@ def test_from_a_new_hub_to_a_silo_that_has_joined(
     status = {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}}
     api.kubectl("patch", "service", *SERVICE, "--subresource=status", "-p", json.dumps(status))
     storage = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fast"}}
-    api.kubectl("apply", "-f", "-", input=json.dumps({**storage, "provisioner": "example.org/none"}))
+    api.kubectl("apply", "-f", "-", input=json.dumps({**storage, "provisioner": "kubernetes.io/aws-ebs"}))
     cleanup.callback(api.kubectl, "delete", "storageclass", "fast")
     _, lines = check(api.kubeconfig)
     assert "has the address 192.0.2.9" in lines[ENTRANCE]
     api.kubectl(*lines[STORAGE].partition("run: kubectl ")[2].replace("NAME", "fast").split())
+    assert check(api.kubeconfig)[1][STORAGE].startswith("warning: fast needs the CSI driver ebs.csi.aws.com")
+    driver = {**storage, "kind": "CSIDriver", "metadata": {"name": "ebs.csi.aws.com"}, "spec": {}}
+    api.kubectl("apply", "-f", "-", input=json.dumps(driver))
+    cleanup.callback(api.kubectl, "delete", "csidriver", "ebs.csi.aws.com")
 
     cleanup.enter_context(entrance(api, tmp_path, inner, port, host))
     code, lines = check(api.kubeconfig)

@@ -28,6 +28,18 @@ from umbel_operator.tunnel import dial, protocol
 NOT_CHECKED = "not checked"  # begins a line that is neither good nor a fault
 STORAGE_CLASS = Kind("storage.k8s.io/v1", "StorageClass", "storageclasses", namespaced=False)
 IS_DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
+CSI_DRIVER = Kind("storage.k8s.io/v1", "CSIDriver", "csidrivers", namespaced=False)
+VOLUME = Kind("v1", "PersistentVolume", "persistentvolumes", namespaced=False)
+NO_PROVISIONER = "kubernetes.io/no-provisioner"
+# Kubernetes no longer has these provisioners, and passes their claims to a CSI driver that may not be installed.
+MIGRATED_PROVISIONERS = {
+    "kubernetes.io/aws-ebs": "ebs.csi.aws.com",
+    "kubernetes.io/azure-disk": "disk.csi.azure.com",
+    "kubernetes.io/azure-file": "file.csi.azure.com",
+    "kubernetes.io/cinder": "cinder.csi.openstack.org",
+    "kubernetes.io/gce-pd": "pd.csi.storage.gke.io",
+    "kubernetes.io/vsphere-volume": "csi.vsphere.vmware.com",
+}
 JOB: Object = {
     "apiVersion": UMBEL,
     "kind": "FederatedJob",
@@ -65,14 +77,37 @@ async def check_from_outside(kube: Kube, namespace: str) -> AsyncIterator[tuple[
 
 async def _storage_fault(kube: Kube) -> str:
     """A job's server keeps its checkpoints on a claim. Raises ApiError."""
-    classes = [entry["metadata"] for entry in await kube.list(STORAGE_CLASS, None)]
-    if any((entry.get("annotations") or {}).get(key) == "true" for entry in classes for key in IS_DEFAULT):
-        return ""
+    classes = await kube.list(STORAGE_CLASS, None)
+    defaults = [
+        entry for entry in classes if "true" in map((entry["metadata"].get("annotations") or {}).get, IS_DEFAULT)
+    ]
+    if defaults:  # Kubernetes uses the newest
+        return await _provisioner_fault(kube, max(defaults, key=lambda entry: entry["metadata"]["creationTimestamp"]))
     fault = "there is none, so a job that names no StorageClass waits for its volume"
     if not classes:
         return f"{fault}; install a provisioner of volumes, and make its class the default"
-    names = ", ".join(entry["name"] for entry in classes)
+    names = ", ".join(entry["metadata"]["name"] for entry in classes)
     return f"{fault}; choose one of {names}, and run: kubectl annotate --overwrite sc NAME {IS_DEFAULT[0]}=true"
+
+
+async def _provisioner_fault(kube: Kube, storage_class: Object) -> str:
+    """Returns why a claim of this class may get no volume, or "". Raises ApiError."""
+    name = storage_class["metadata"]["name"]
+    provisioner = storage_class["provisioner"]
+    driver = MIGRATED_PROVISIONERS.get(provisioner, provisioner)
+    if any(entry["metadata"]["name"] == driver for entry in await kube.list(CSI_DRIVER, None)):
+        return ""
+    if driver in MIGRATED_PROVISIONERS.values():
+        return f"{name} needs the CSI driver {driver}, so a job waits for its volume; install that driver"
+    volumes = [entry for entry in await kube.list(VOLUME, None) if entry["spec"].get("storageClassName") == name]
+    if provisioner == NO_PROVISIONER:
+        if any((volume.get("status") or {}).get("phase") == "Available" for volume in volumes):
+            return ""
+        return f"{name} has no provisioner and no available volume; create a PersistentVolume for each job"
+    # Other provisioners need not register, so only their volumes show that they run.
+    if volumes:
+        return ""
+    return f"{NOT_CHECKED}, since {name} has no CSI driver and no volume yet; make sure that {provisioner} is installed"
 
 
 async def _entrance_fault(kube: Kube, namespace: str) -> str:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.check import check as looks
+from umbel_operator.hub.check import check_from_outside
 from umbel_operator.kube import ApiError, Kind
 
 NOW = 1_800_000_000.0
@@ -116,3 +118,32 @@ async def test_a_missing_heartbeat(hub: Hub, lease: Any, told: str) -> None:
 async def test_a_heartbeat_is_old_only_after_the_longest_silence(hub: Hub) -> None:
     hub.lease = {"spec": {"renewTime": timestamp(NOW - 120)}}
     assert await hub.faults() == {}
+
+
+@pytest.mark.parametrize(
+    ("provisioner", "driver", "volume_phase", "expected"),
+    [
+        ("kubernetes.io/aws-ebs", "efs.csi.aws.com", "Bound", "gp2 needs the CSI driver ebs.csi.aws.com"),
+        ("ebs.csi.aws.com", "", "", "gp2 needs the CSI driver ebs.csi.aws.com"),
+        ("kubernetes.io/aws-ebs", "ebs.csi.aws.com", "", "good"),
+        ("csi.example.org", "csi.example.org", "", "good"),
+        ("example.org/folders", "", "", "not checked"),
+        ("example.org/folders", "", "Bound", "good"),
+        ("kubernetes.io/no-provisioner", "", "Bound", "gp2 has no provisioner and no available volume"),
+        ("kubernetes.io/no-provisioner", "", "Available", "good"),
+    ],
+)
+async def test_the_default_class_needs_a_provisioner(
+    provisioner: str, driver: str, volume_phase: str, expected: str
+) -> None:
+    default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    metadata = {"name": "gp2", "annotations": default, "creationTimestamp": timestamp(NOW)}
+    volume = {"spec": {"storageClassName": "gp2"}, "status": {"phase": volume_phase}}
+    objects = {
+        "StorageClass": [{"metadata": metadata, "provisioner": provisioner}],
+        "CSIDriver": [{"metadata": {"name": driver}}] if driver else [],
+        "PersistentVolume": [volume] if volume_phase else [],
+    }
+    kube = AsyncMock(**{"list.side_effect": lambda kind, _: objects[kind.kind], "get.return_value": None})
+    faults = {subject: fault async for subject, fault in check_from_outside(kube, "umbel")}
+    assert (faults["a default StorageClass"] or "good").startswith(expected)
