@@ -20,6 +20,7 @@ LIFT_DENIAL: Final = f"{ASK_SILO} to lift the denial with `umbel agent approve`"
 WAIT: Final = "wait"
 
 TAKING_SNAPSHOT: Final = "TakingSnapshot"
+GPU_NOT_VISIBLE: Final = "GpuNotVisible"  # the only reason that is shown for a client that trains
 
 
 class Cause(NamedTuple):

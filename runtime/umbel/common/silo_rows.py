@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from umbel.common.failure import CODE, DATA, MEMORY, MODEL, POLICY, REASONS, bounded
 from umbel.common.silo_causes import ASK_FOR_LOG as ASK_FOR_LOG
-from umbel.common.silo_causes import MISTAKES, ON_SLURM, TROUBLES, WAITS, Cause
+from umbel.common.silo_causes import ASK_SILO, GPU_NOT_VISIBLE, MISTAKES, ON_SLURM, TROUBLES, WAITS, Cause
 
 APPROVAL_PENDING: Final = "ApprovalPending"
 DENIED: Final = "Denied"
@@ -69,6 +69,10 @@ FAILED = {
 NOT_FINITE = Cause(  # a failure of the code, with the exception NotFiniteError
     "the weights in {} became NaN or infinite",
     f"lower the learning rate, handle missing values in the data, or {ASK_FOR_LOG}",
+)
+WITHOUT_GPU = Cause(
+    "the client in {} did not see the GPU that it requested, and used the CPU",
+    f"check that the image has a CUDA build of the framework, or {ASK_SILO}",
 )
 MISSED = {  # why a silo took no part, by its last state
     APPROVAL_PENDING: "the approval was still pending; ask the silo's administrator for it, and run the job again",
@@ -151,8 +155,8 @@ def read_file(path: Path) -> list[SiloRow]:
 
 
 def warnings(rows: Iterable[SiloRow]) -> list[str]:
-    """Returns a sentence for each way in which silos have failed, or have missed the whole job. Their number and length
-    are bounded."""
+    """Returns a sentence for each way in which silos have failed, lacked a GPU or missed the whole job. Their number
+    and length are bounded."""
     rows = list(rows)
     warned = [row for row in rows if (row.failure or row.rounds == NONE) and row.reason not in MISTAKES]
     detailed = len({(row.failure, row.exception) for row in warned if row.failure}) <= MOST_FAILURES
@@ -165,10 +169,12 @@ def warnings(rows: Iterable[SiloRow]) -> list[str]:
         else:
             why = MISSED.get(row.state, STILL_STARTING if row.reason in WAITS else NOT_IN_A_ROUND)
             missed.setdefault(why, []).append(row)
+    without_gpu = [row for row in rows if row.reason == GPU_NOT_VISIBLE]
     return [
         *mistakes(rows),
         *(describe(cause, group, exception) for (cause, exception), group in failed.items()),
         *(f"the job ended without {_join_names(group)}: {why}" for why, group in missed.items()),
+        *([describe(WITHOUT_GPU, without_gpu)] if without_gpu else ()),
     ]
 
 

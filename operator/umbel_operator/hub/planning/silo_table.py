@@ -48,7 +48,15 @@ def rows(view: JobView) -> list[dict[str, str]]:
             table.append(_current(view, silo, server_row))
         else:
             table.append(_current(view, silo, _remembered(view, before.get(name, {"name": name}))))
+        if _lacks_gpu(view, silo, before.get(name, {})):
+            table[-1].setdefault("reason", silo_causes.GPU_NOT_VISIBLE)
     return table
+
+
+def _lacks_gpu(view: JobView, silo: SiloStatus, earlier_row: Object) -> bool:
+    """Whether the client does not see its GPU. The row keeps saying so after the client has finished."""
+    has_ended = view.stage.outcome is not None or silo.reason == "Finished"
+    return silo_causes.GPU_NOT_VISIBLE in (silo.reason, earlier_row.get("reason") if has_ended else "")
 
 
 def with_connected_as_ready(silos: Iterable[SiloStatus], table: Iterable[Object]) -> list[SiloStatus]:

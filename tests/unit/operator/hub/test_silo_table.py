@@ -299,3 +299,21 @@ def test_a_connected_silo_is_ready_although_its_agent_still_reports_a_pending_po
     (written,) = (action.status for action in world.plan().actions if isinstance(action, SetStatus))
     assert written["silos"]["summary"] == "3/4"
     assert find(written["conditions"], "SilosReady")["message"] == f"{LAST}: Pending"
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_a_client_without_its_gpu_is_a_warning_until_it_sees_one(is_repaired: bool) -> None:
+    world = started()
+    world.serve("Training", 1, silos=all_with(state="Connected"))
+    (client,) = (client for client in world.clients.values() if client["spec"]["silo"] == LAST)
+    client["status"]["conditions"][-1] = {"type": "Ready", "status": "True", "reason": "GpuNotVisible"}
+    world.settle(agents=False)
+    warning = f"the client in {LAST} did not see the GPU"
+    assert rows(world)[LAST] == {"state": "Connected", "reason": "GpuNotVisible"}
+    assert warning in screen(world)
+
+    world.settle(agents=is_repaired)
+    world.serve("Complete", 3, silos=all_with(state="Ended", rounds="All"))
+    world.settle()
+    assert world.said("Complete")[0] == "True"
+    assert (warning in screen(world)) != is_repaired
