@@ -355,6 +355,8 @@ async def _keep_running(loop: Callable[[], Awaitable[None]]) -> None:
     while True:
         try:
             await loop()
+        except BackendError as error:  # not a bug, and the backend has logged the cause
+            logs.warning("a part of the agent failed and is started again", reason=error.reason)
         except Exception:
             logs.error("a part of the agent failed and is started again", trace=True)
         await asyncio.sleep(pauses.next())

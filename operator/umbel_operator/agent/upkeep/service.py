@@ -21,11 +21,13 @@ KEPT = (
 PATHS = ("SLURM_CONF", "XDG_STATE_HOME", "SSL_CERT_FILE", "REGISTRY_AUTH_FILE", "DOCKER_CONFIG")
 PATH_LISTS = ("PATH", "LD_LIBRARY_PATH", "SSL_CERT_DIR")
 AGAIN_SECONDS = 30
+LOGS_TO_FILE = "StandardOutput=append:"  # standard error follows it
 
 
-def unit(silo: str, command: Sequence[str], environment: Mapping[str, str]) -> str:
+def unit(silo: str, command: Sequence[str], environment: Mapping[str, str], log_file: Path | None) -> str:
     """Returns the unit. KillMode lets the clients outlive the agent. The agent ends with status 0 if it was stopped, or
-    if the silo was removed from the hub; then it is not restarted."""
+    if the silo was removed from the hub; then it is not restarted. Without ``log_file`` it logs to the journal."""
+    output = f"{LOGS_TO_FILE}{str(log_file).replace('%', '%%')}\n" if log_file else ""
     variables = "".join(
         f"Environment={_quoted(f'{name}={environment[name]}')}\n" for name in KEPT if environment.get(name)
     )
@@ -35,7 +37,7 @@ Description=Umbel's agent of silo {silo}
 
 [Service]
 ExecStart={" ".join(_quoted(word).replace("$", "$$") for word in command)}
-{variables}Restart=on-failure
+{variables}{output}Restart=on-failure
 RestartSec={AGAIN_SECONDS}
 KillMode=process
 

@@ -17,7 +17,7 @@ from umbel_operator.agent.upkeep import service
 
 CRON_SCRIPT = "agent.sh"  # in the state directory
 CRON_LOCK = "cron.lock"  # there too; the line in the crontab names it
-CRON_LOG = "agent.log"
+LOG_FILE = "agent.log"
 CRON_DAEMONS = ("cron", "crond")
 STOP_SECONDS = 120.0  # systemd kills a service after 90 s
 LOOK_SECONDS = 0.1
@@ -30,11 +30,15 @@ class ServiceError(UmbelError):
 class ServiceManager(Protocol):
     """What keeps one agent running. Its methods raise ServiceError or OSError.
 
-    ``file``: the unit or the script, which has to be written before `start`. ``log``: where the agent's log is.
+    ``file``: the unit or the script, which has to be written before `start`.
     """
 
     file: Path
-    log: str
+
+    @property
+    def log(self) -> str:
+        """The file that has the agent's log, or the command that prints it."""
+        ...
 
     def check(self) -> None:
         """Raises ServiceError if this user cannot have such a service here. Changes nothing."""
@@ -65,9 +69,31 @@ def unit_file(silo: str) -> Path:
 class SystemdManager:
     """A unit of the user's own systemd."""
 
-    def __init__(self, silo: str) -> None:
+    def __init__(self, silo: str, state_dir: Path) -> None:
         self.file = unit_file(silo)
-        self.log = f"journalctl --user --unit {self.file.stem}"
+        self._state_dir = state_dir
+
+    @property
+    def log_file(self) -> Path | None:
+        """The file to which the agent logs, or None for the journal. An installed unit keeps its choice.
+
+        A volatile journal, which is RHEL's default, has no files per user, so only administrators can read it.
+        """
+        if not (self._state_dir.is_dir() and str(self._state_dir).isprintable()):
+            return None
+        try:
+            uses_file = service.LOGS_TO_FILE in self.file.read_text(errors="replace")
+        except OSError:
+            uses_file = not _read_journal()
+        return self._state_dir / LOG_FILE if uses_file else None
+
+    @property
+    def log(self) -> str:
+        if log_file := self.log_file:
+            return str(log_file)
+        if _read_journal():
+            return f"journalctl --user-unit {self.file.stem}"
+        return f"sudo journalctl _SYSTEMD_USER_UNIT={self.file.name}"
 
     def check(self) -> None:
         answer = _run("systemctl", "--user", "show", "--property=Version")
@@ -88,9 +114,10 @@ class SystemdManager:
         return _run("systemctl", "--user", "is-active", self.file.name).returncode == 0
 
     def read_last_log_line(self) -> str:
+        if log_file := self.log_file:
+            return _read_last_line(log_file)
         # Unlike --unit, this match leaves out what systemd itself says about the unit.
-        match = f"_SYSTEMD_USER_UNIT={self.file.name}"
-        return _last_line(_run("journalctl", "--user", "--quiet", "--output=cat", "--lines=1", match).stdout)
+        return _read_journal(f"_SYSTEMD_USER_UNIT={self.file.name}")
 
     def outlast_logout(self) -> str:
         user = pwd.getpwuid(os.getuid()).pw_name
@@ -111,7 +138,7 @@ class CronManager:
 
     def __init__(self, state_dir: Path) -> None:
         self.file = state_dir / CRON_SCRIPT
-        self.log = str(state_dir / CRON_LOG)
+        self.log = str(state_dir / LOG_FILE)
         self._lock = state_dir / CRON_LOCK
 
     def check(self) -> None:
@@ -163,9 +190,7 @@ class CronManager:
         return bool(self._find_lock_holders())
 
     def read_last_log_line(self) -> str:
-        with open(self.log, "rb") as log:
-            log.seek(max(0, os.path.getsize(self.log) - 4096))
-            return _last_line(log.read().decode(errors="replace"))
+        return _read_last_line(Path(self.log))
 
     def outlast_logout(self) -> str:
         if any(_program_of(process.pid) in CRON_DAEMONS for process in process_table.all_processes()):
@@ -181,6 +206,22 @@ class CronManager:
             for process in process_table.all_processes()
             if _program_of(process.pid) == "flock" and str(self._lock) in process_table.command(process.pid)
         ]
+
+
+def _read_journal(*matches: str) -> str:
+    """Returns this user's last matching line, or "". With --user, journalctl would skip a volatile journal."""
+    return _last_line(
+        _run("journalctl", "--quiet", "--output=cat", "--lines=1", f"_UID={os.getuid()}", *matches).stdout
+    )
+
+
+def _read_last_line(file: Path) -> str:
+    try:
+        with file.open("rb") as log:
+            log.seek(max(0, file.stat().st_size - 4096))
+            return _last_line(log.read().decode(errors="replace"))
+    except FileNotFoundError:  # the agent was never started
+        return ""
 
 
 def _program_of(pid: int) -> str:

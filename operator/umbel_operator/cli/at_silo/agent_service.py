@@ -62,14 +62,17 @@ class AgentService:
 
     @property
     def manager(self) -> ServiceManager:
-        return CronManager(self.folder) if self.cron else SystemdManager(self.silo)
+        return CronManager(self.folder) if self.cron else SystemdManager(self.silo, self.folder)
 
     @property
     def text(self) -> str:
         """The unit or the script, with this shell's variables."""
-        words = [sys.executable, "-m", "umbel", "agent", "run", *self.options]
+        # A service starts in the home directory. Without -P, a secrets.py there would hide the standard library's.
+        words = [sys.executable, "-P", "-m", "umbel", "agent", "run", *self.options]
         variables = {**self.inherited, **_environment()}
-        return service.script(words, variables) if self.cron else service.unit(self.silo, words, variables)
+        if self.cron:
+            return service.script(words, variables)
+        return service.unit(self.silo, words, variables, SystemdManager(self.silo, self.folder).log_file)
 
     def with_installed_variables(self) -> AgentService:
         """Keeps the installed service's variables that this shell lacks, so that a restart works from any shell."""

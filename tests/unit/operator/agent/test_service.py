@@ -13,6 +13,7 @@ import yaml
 from click.testing import CliRunner
 from commands import umbel
 
+from umbel_operator.agent.upkeep.service_managers import SystemdManager
 from umbel_operator.cli.at_silo.agent import agent
 from umbel_operator.cli.at_silo.agent_service import AgentService
 
@@ -41,8 +42,8 @@ def test_a_unit_runs_the_agent_with_the_same_options(options: list[str], tmp_pat
     parser.read_string(unit.read_text())
     here = str(tmp_path / ODD).replace("%", "%%").replace("$", "$$")
     assert parser["Service"]["ExecStart"] == (
-        f'"{sys.executable}" "-m" "umbel" "agent" "run" "--site={here}/site.yaml" "--hub={here}/hub.kubeconfig" '
-        f'"--backend=slurm" "--state-dir={here}/state"'
+        f'"{sys.executable}" "-P" "-m" "umbel" "agent" "run" "--site={here}/site.yaml" '
+        f'"--hub={here}/hub.kubeconfig" "--backend=slurm" "--state-dir={here}/state"'
     )
     assert f'Environment="SLURM_CONF=/etc/{ODD.replace("%", "%%")}"\n' in unit.read_text()
     assert parser["Service"]["KillMode"] == "process", "its clients go on without it"
@@ -51,11 +52,38 @@ def test_a_unit_runs_the_agent_with_the_same_options(options: list[str], tmp_pat
 
 @pytest.mark.system
 def test_systemd_accepts_the_unit(options: list[str], tmp_path: Path) -> None:
+    Path("state").mkdir()  # for the log file, on a machine without a journal
     unit = tmp_path / "umbel-agent-hospital-a.service"
     CliRunner().invoke(agent, ["service", *options, "-o", str(unit)], catch_exceptions=False)
     own = {"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path)}
     checked = subprocess.run(["systemd-analyze", "--user", "verify", unit], capture_output=True, text=True, env=own)
     assert (checked.returncode, unit.name in checked.stderr) == (0, False), checked.stderr
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_the_cause_of_a_failed_start_is_found_with_a_volatile_journal(
+    is_readable: bool, options: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """journalctl is a mock. Like the real one with such a journal, it finds nothing with --user."""
+    journalctl = tmp_path / "journalctl"
+    readable = '#!/bin/sh\ncase " $* " in *" --user "*) ;; *) echo from the journal;; esac\n'
+    unreadable = "#!/bin/sh\nexit 1\n"
+    journalctl.write_text(readable if is_readable else unreadable)
+    journalctl.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    state = tmp_path / ODD / "state"
+    state.mkdir()
+    (state / "agent.log").write_text("starting\nfrom the file\n")
+    umbel("agent", "service", *options)
+    manager = SystemdManager("hospital-a", state)
+    unit = manager.file.read_text()
+    assert (f"StandardOutput=append:{state}/agent.log\n".replace("%", "%%") in unit) != is_readable
+    assert manager.read_last_log_line() == ("from the journal" if is_readable else "from the file")
+
+    journalctl.write_text(unreadable if is_readable else readable)
+    umbel("agent", "service", *options)
+    assert manager.file.read_text() == unit, "an installed service keeps its log"
 
 
 def test_a_unit_that_is_written_to_a_pipe(options: list[str], tmp_path: Path) -> None:
@@ -74,7 +102,7 @@ def test_a_line_for_cron_starts_the_agent_unless_it_runs(options: list[str], tmp
     done = CliRunner().invoke(agent, ["service", "--cron", *options], catch_exceptions=False)
     (line,) = (line.strip() for line in done.output.splitlines() if "* * * *" in line)
     state = tmp_path / ODD / "state"
-    assert f"exec {sys.executable} -m umbel agent run" in (state / "agent.sh").read_text()
+    assert f"exec {sys.executable} -P -m umbel agent run" in (state / "agent.sh").read_text()
     (state / "agent.sh").write_text("#!/bin/sh\necho started\n")
     command = line.removeprefix("*/5 * * * * ").replace(r"\%", "%")  # as cron hands it to the shell
     assert "%" not in line.replace(r"\%", "")
