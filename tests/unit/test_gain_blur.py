@@ -20,6 +20,7 @@ from umbel.core.gain_keeper import GainKeeper
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob, parse, resolve
 from umbel.privacy.terms import JobTerms
+from umbel.report.gains import explain_gains
 from umbel.rounds.events import EvaluationArrived
 from umbel.secure_aggregation.masking_silo import MaskingSilo
 from umbel.secure_aggregation.training import mask_evaluation
@@ -164,3 +165,18 @@ def test_the_interval_covers_the_true_gain_as_often_as_scipys(deviation: float) 
     coverage = np.mean([gain["low"] <= true_gain <= gain["high"] for gain in gains])
     assert coverage == pytest.approx(np.mean((low <= true_gain) & (true_gain <= high)), abs=0.015)
     assert np.mean([gain["difference"] for gain in gains]) == pytest.approx(federations.mean(), rel=2e-3)
+
+
+@pytest.mark.parametrize(
+    ("changes", "notes"),
+    [
+        ({}, ["secret random factor"]),
+        ({"releases": ["0.7.0", "0.8.0"]}, ["secret random factor"]),
+        ({"releases": ["0.7.0"]}, ["without blurring"]),
+        ({"releases": ["0.7.0"], "madeBy": "Simulation"}, []),
+        ({"manifest": {"spec": {"results": {"bySilo": True}}}}, []),
+    ],
+)
+def test_the_report_says_whether_this_gain_was_blurred(changes: dict[str, Any], notes: list[str]) -> None:
+    (method,) = explain_gains([], {"madeBy": "Hub", "releases": ["0.8.0"], "manifest": {"spec": {}}, **changes})
+    assert [note for note in ("secret random factor", "without blurring") if note in method] == notes

@@ -8,6 +8,7 @@ from typing import Any
 
 from umbel.aggregation.gains import Gain
 from umbel.common.baselines import ALONE, BEST_ALONE, INITIAL
+from umbel.provenance.origin import SIMULATION
 
 TITLE = "What federating has gained"
 METHOD = (
@@ -15,8 +16,15 @@ METHOD = (
     "over the training silos, which all have the same weight, and its interval is a paired t interval over them. "
     "Pooled metrics weight the silos by size, so a pooled metric minus a difference is not the baseline's value. "
     "Values are clipped to the range in spec.metrics. Improvements are counted if the job says which values are "
-    "better. Except in a simulation and with results by silo, Umbel 0.8 and newer multiplies each silo's difference by "
-    "a secret random factor between 0.95 and 1.05, which hides that silo's value and has no bias."
+    "better."
+)
+BLURRED = (
+    "Umbel 0.8 and newer multiplies each silo's difference by a secret random factor between 0.95 and 1.05, which "
+    "hides that silo's value and has no bias."
+)
+NOT_BLURRED = (
+    "Umbel 0.7 computed these gains without blurring, so their digits can reveal each silo's value. Repeat the job "
+    "with a newer release before you publish them."
 )
 MEANINGS = {
     ALONE: "Alone is the model that each silo has trained on its own rows, in its last round. If that training has "
@@ -56,9 +64,20 @@ def gain_lines(gains: Sequence[Gain]) -> list[str]:
     return [f"gain    {sentence}" for sentence in describe_gains(gains)]
 
 
-def explain_gains(gains: Sequence[Gain]) -> list[str]:
-    """Returns a note on the method, and one on each baseline."""
-    return [METHOD, *dict.fromkeys(MEANINGS[gain["baseline"]] for gain in select_compared(gains))]
+def explain_gains(gains: Sequence[Gain], model_record: Mapping[str, Any] | None) -> list[str]:
+    """Returns a note on the method, and one on each baseline. A comparison of simulations has no ``model_record``."""
+    method = f"{METHOD} {_explain_blur(model_record)}".rstrip()
+    return [method, *dict.fromkeys(MEANINGS[gain["baseline"]] for gain in select_compared(gains))]
+
+
+def _explain_blur(model_record: Mapping[str, Any] | None) -> str:
+    """Says whether the gains were blurred; "" if the job does not hide the silos' values."""
+    if model_record is None or model_record["madeBy"] == SIMULATION:
+        return ""
+    if model_record["manifest"]["spec"].get("results", {}).get("bySilo"):
+        return ""
+    # The gains come from the last evaluation. Releases before 0.7 had none.
+    return NOT_BLURRED if model_record["releases"][-1].startswith("0.7.") else BLURRED
 
 
 def _describe_gain(gain: Gain) -> str:

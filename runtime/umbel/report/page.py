@@ -16,7 +16,6 @@ from umbel.report.by_silo import FOOTER, by_silo_sections, shown_records
 from umbel.report.charts import Series
 from umbel.report.energy.settings import Energy
 from umbel.report.footprint import footprint
-from umbel.report.gains import gains_in
 from umbel.report.gains_section import gains_section
 from umbel.report.metric_notes import describe_labels, label_metrics
 from umbel.report.model_record import record_section
@@ -87,7 +86,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
         *(f'<p class="bad">Warning: {html.escape(text)}.</p>' for text in report.warnings),
         _tiles(report),
         *(silos if warned else ()),
-        *gains_section(gains_in(report.model_record), report.records),
+        *gains_section(report.model_record, report.records),
         *models_section(evaluations),
         *_curves(evaluations, label_metrics(evaluations, report.model_record)),
         *(() if report.evaluation and not report.evaluation.by_silo else by_silo_sections(evaluations, report.initial)),

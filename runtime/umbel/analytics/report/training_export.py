@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from umbel.aggregation.gains import Gain
@@ -44,7 +44,7 @@ def export_training(report: Report, folder: Path, job: object) -> list[Path]:
         raise CliError(f"--export: {job} has {gains.describe_gains(published)[0]}; leave the option out")
     records = [report.initial, *report.records] if report.initial else report.records
     files = [
-        *_export_gains("gains", published, by_silo.find_last_by_silo(records)),
+        *_export_gains("gains", published, by_silo.find_last_by_silo(records), report.model_record),
         *_export_test_silos(report),
         *_export_metrics(records, label_metrics(records, report.model_record)),
         *_export_by_silo(records, report.initial),
@@ -64,10 +64,15 @@ def export_comparison(tables: ComparisonTables, folder: Path) -> list[Path]:
     return _write_with_notes(files, folder)
 
 
-def _export_gains(name: str, published: Sequence[Gain], silos: Mapping[str, SiloResults]) -> Iterator[ExportedFile]:
+def _export_gains(
+    name: str,
+    published: Sequence[Gain],
+    silos: Mapping[str, SiloResults],
+    model_record: Mapping[str, Any] | None = None,
+) -> Iterator[ExportedFile]:
     height, elements = forest_plot.draw_gains(published, silos)
     if elements:
-        notes = [gains.TITLE, *gains.explain_gains(published), "", *gains.describe_gains(published)]
+        notes = [gains.TITLE, *gains.explain_gains(published, model_record), "", *gains.describe_gains(published)]
         yield _export_table(name, gains.tabulate_gains(published), notes)
         # A journal prints the caption itself, so the figure has no title.
         caption = forest_plot.CAPTION + (". Circles are single silos." if silos else ".")
