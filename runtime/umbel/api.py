@@ -133,7 +133,13 @@ class Run:
         return reporting.all_warnings(RunDirectory.open(self.path))
 
     def export(
-        self, folder: str | Path, *, best: bool = False, merge: bool = False, model: str | Path | None = None
+        self,
+        folder: str | Path,
+        *,
+        best: bool = False,
+        merge: bool = False,
+        model: str | Path | None = None,
+        state_dict: bool = False,
     ) -> Path:
         """Writes the model as a folder that loads without Umbel, as `umbel export` does, and returns its path.
 
@@ -144,12 +150,15 @@ class Run:
             best: Whether to take the model that ``spec.model.keep`` has kept, and not the last one.
             merge: Whether to fold an adapter of peft into its base.
             model: A silo's own file, for a job with private parameters.
+            state_dict: Whether to write a torch module's plain ``state_dict`` instead of its library's format.
 
         Raises:
             UmbelError: The code no longer makes this model, or the folder is not empty. Nothing is written then.
         """
         check_not_importing("Run.export")
-        saved = export_model(self.path, Path(folder), model=Path(model) if model else None, best=best, merge=merge)
+        saved = export_model(
+            self.path, Path(folder), model=Path(model) if model else None, best=best, merge=merge, state_dict=state_dict
+        )
         for warning in saved.warnings:
             warnings.warn(warning, stacklevel=2)
         return Path(folder)

@@ -184,6 +184,7 @@ def test_options_that_cannot_be_used_are_refused(run: umbel.Run) -> None:
     assert "cannot be read" in refusal("job", "--model", "job/job.yaml")
     assert "leave one of them out" in refusal("run", "--best", "--model", "run/model.safetensors")
     assert "has no adapter" in refusal("run", "--merge")
+    assert "is not a torch module" in refusal("run", "--state-dict")
     shutil.move("run/best.safetensors", "run/model.safetensors")
     assert "spec.model.keep" in refusal("run", "--best")
     assert "is not the model of" in refusal("run")

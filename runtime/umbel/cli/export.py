@@ -18,7 +18,8 @@ from umbel.export.folder import export_model
 @click.option("--model", type=click.Path(path_type=Path), help="The model's file: from a hub, or a silo's own.")
 @click.option("--best", is_flag=True, help="Take the run's best model, which spec.model.keep has kept.")
 @click.option("--merge", is_flag=True, help="Fold an adapter of peft into its base, and write the whole model.")
-def export_command(path: Path, out: Path, model: Path | None, best: bool, merge: bool) -> int:
+@click.option("--state-dict", is_flag=True, help="Write a torch module's plain state_dict, not its library's format.")
+def export_command(path: Path, out: Path, model: Path | None, best: bool, merge: bool, state_dict: bool) -> int:
     """Write a trained model as a folder that loads without Umbel.
 
     RUN is the directory that `umbel run`, `simulate` or `submit` has left. JOB is a manifest, or a folder with a
@@ -35,7 +36,7 @@ def export_command(path: Path, out: Path, model: Path | None, best: bool, merge:
     # TERM then acts like Ctrl-C, after which the unfinished files are removed.
     earlier_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        saved = export_model(path, out, model=model, best=best, merge=merge)
+        saved = export_model(path, out, model=model, best=best, merge=merge, state_dict=state_dict)
     finally:
         signal.signal(signal.SIGTERM, earlier_handler)
     click.echo(f"wrote {out}: {saved.content}. Its card is {out / CARD}. Load it with:")

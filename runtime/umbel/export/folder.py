@@ -23,7 +23,13 @@ from umbel.sdk.model_file import ModelFileError
 
 
 def export_model(
-    path: Path, out: Path, *, model: Path | None = None, best: bool = False, merge: bool = False
+    path: Path,
+    out: Path,
+    *,
+    model: Path | None = None,
+    best: bool = False,
+    merge: bool = False,
+    state_dict: bool = False,
 ) -> SavedModel:
     """Writes the folder ``out``. The other arguments are those of `umbel export`. Raises CliError or JobError."""
     try:
@@ -32,7 +38,7 @@ def export_model(
         raise ExportError(str(error)) from None
     try:
         with _staged(out) as folder:
-            saved = _save_in_child(source, folder, merge=merge)
+            saved = _save_in_child(source, folder, merge=merge, state_dict=state_dict)
             saved.warnings += source.list_warnings()
             saved.loading += card.format_scaling_lines(source.names)
             card.write_card(folder, source, saved)
@@ -63,7 +69,7 @@ def _staged(out: Path) -> Iterator[Path]:
             staged.rename(target)
 
 
-def _save_in_child(source: Source, folder: Path, *, merge: bool) -> SavedModel:
+def _save_in_child(source: Source, folder: Path, *, merge: bool, state_dict: bool) -> SavedModel:
     spec = source.job.spec
     settings = spec.settings()
     with tempfile.TemporaryDirectory(prefix="umbel-", ignore_cleanup_errors=True) as scratch:
@@ -80,6 +86,7 @@ def _save_in_child(source: Source, folder: Path, *, merge: bool) -> SavedModel:
             folder=str(folder),
             answer=str(Path(scratch, "answer.json")),
             settings=source.settings,
+            state_dict=state_dict,
         )
         log = Path(scratch, "stderr")
         with _running(request, log) as child:

@@ -26,6 +26,7 @@ class ExportRequest:
         folder: The empty folder that gets the files.
         answer: The file that gets the `SavedModel`, or the text of an `ExportError`.
         settings: Those with which the training has built the model, as JSON; empty if they are unknown.
+        state_dict: Whether to save a torch module's plain `state_dict`, even if it has a format of its own.
     """
 
     reference: str
@@ -40,6 +41,7 @@ class ExportRequest:
     folder: str
     answer: str
     settings: str = ""
+    state_dict: bool = False
 
 
 @dataclass

@@ -54,3 +54,10 @@ def check_unloaded(request: ExportRequest, unloaded: Iterable[Unloaded], all_nam
 def refuse_merge(request: ExportRequest) -> None:
     if request.merge:
         raise ExportError(NO_ADAPTER)
+
+
+def refuse_torch_options(request: ExportRequest) -> None:
+    """Raises ExportError if the request has an option that only a torch module supports."""
+    refuse_merge(request)
+    if request.state_dict:
+        raise ExportError("--state-dict: the model is not a torch module; leave the option out")

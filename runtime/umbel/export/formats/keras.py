@@ -7,7 +7,7 @@ from typing import Any
 
 import keras
 
-from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_merge
+from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_torch_options
 from umbel.export.formats.classes import locate_classes
 from umbel.export.messages import ExportRequest, SavedModel
 from umbel.frameworks.keras.adapter import load_file
@@ -18,7 +18,7 @@ FILE = "model.keras"
 
 
 def export_keras(request: ExportRequest, model: Any) -> SavedModel:
-    refuse_merge(request)
+    refuse_torch_options(request)
     unloaded = load_file(model, ModelFile(request.model, mapped=True), OTHER_CODE)
     warnings = check_unloaded(request, unloaded, weights_by_name(model))
     # The optimizer's state is not the training's, and a loss of the user's own would be needed to load the file.

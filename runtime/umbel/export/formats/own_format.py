@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import inspect
+import tempfile
 from pathlib import Path
 from typing import Any
+
+from safetensors import safe_open
 
 from umbel.errors import described
 from umbel.export.formats.adapter_base import CONFIG, locate_base
 from umbel.export.formats.reloading import LoadingCall, LoadsOtherModel, check_equal
-from umbel.export.formats.state_dict import save_state_dict_instead
+from umbel.export.formats.state_dict import FILE, save_state_dict_instead, split_state, write_tensors
 from umbel.export.messages import ExportRequest, SavedModel
 from umbel.frameworks.common.model_settings import describe_difference, read_settings
 
 PICKLES = (".bin", ".ckpt", ".joblib", ".pickle", ".pkl", ".pt", ".pth")
+NO_STATE_DICT = "To load the weights with `load_state_dict` instead, export the model with `--state-dict`."
 
 
 def save_in_own_format(request: ExportRequest, module: Any) -> SavedModel:
@@ -23,16 +27,52 @@ def save_in_own_format(request: ExportRequest, module: Any) -> SavedModel:
     try:
         _save(module, folder)
         bases = [locate_base(config, request.workdir) for config in folder.rglob(CONFIG)]
-        reloaded = call.load(folder)
-        check_equal(module, reloaded)
-        difference = describe_difference(read_settings(module), read_settings(reloaded))
-        if difference:
-            raise LoadsOtherModel(difference)
+        _check_loading(module, call, folder)
     except LoadsOtherModel as fault:
         return save_state_dict_instead(module, folder, f"save_pretrained does not give this model ({fault})")
     needs = "".join(f", which needs the base model `{base}`" for base in bases[:1])
     content = f"a {type(module).__name__}, as its `save_pretrained` writes it{needs}"
-    return SavedModel(content, [*call.format_lines("model"), "model.eval()"], [*call.list_packages(), "torch"])
+    advice = "" if _complete_state_dict(module, call, folder) else NO_STATE_DICT
+    loading = [*call.format_lines("model"), "model.eval()"]
+    return SavedModel(content, loading, [*call.list_packages(), "torch"], advice=advice)
+
+
+def _check_loading(module: Any, call: LoadingCall, folder: Path) -> None:
+    """Raises LoadsOtherModel unless the call loads the folder with the module's weights and settings."""
+    reloaded = call.load(folder)
+    check_equal(module, reloaded)
+    difference = describe_difference(read_settings(module), read_settings(reloaded))
+    if difference:
+        raise LoadsOtherModel(difference)
+
+
+def _complete_state_dict(module: Any, call: LoadingCall, folder: Path) -> bool:
+    """Puts the whole `state_dict` into model.safetensors, from where the model cards of 0.7.0 load it.
+
+    `save_pretrained` may omit tied weights, or write another file.
+
+    Returns:
+        False if the module's own format conflicts with that. The folder is then unchanged.
+    """
+    file = folder / FILE
+    tensors, _ = split_state(module)
+    saved_names: set[str] = set()
+    if file.exists():
+        with safe_open(file, "pt") as saved:
+            saved_names = set(saved.keys())
+    if not saved_names < tensors.keys():
+        return saved_names == tensors.keys()
+    with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+        original = file.rename(Path(scratch, FILE)) if file.exists() else None
+        write_tensors(tensors, file)
+        try:
+            _check_loading(module, call, folder)
+        except LoadsOtherModel:
+            file.unlink()
+            if original is not None:
+                original.rename(file)
+            return False
+    return True
 
 
 def _save(module: Any, folder: Path) -> None:

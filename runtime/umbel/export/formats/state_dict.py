@@ -58,11 +58,17 @@ def _save_entries(modules: torch.nn.ModuleDict, folder: Path) -> str:
 
 def _write_state(module: torch.nn.Module, path: Path) -> list[str]:
     """Returns the names in the `state_dict` that are no tensors, and so are left out."""
+    tensors, omitted = split_state(module)
+    write_tensors(tensors, path)
+    return omitted
+
+
+def split_state(module: torch.nn.Module) -> tuple[dict[str, torch.Tensor], list[str]]:
+    """Returns the tensors of the `state_dict`, and the names of its other entries."""
     # torch.compile adds this part to the names, and the module is loaded without it.
     state = {name.replace("_orig_mod.", ""): value for name, value in module.state_dict().items()}
     tensors = {name: value for name, value in state.items() if isinstance(value, torch.Tensor)}
-    write_tensors(tensors, path)
-    return sorted(state.keys() - tensors.keys())
+    return tensors, sorted(state.keys() - tensors.keys())
 
 
 def unwrap(module: torch.nn.Module) -> torch.nn.Module:

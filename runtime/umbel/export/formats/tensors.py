@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from umbel.client import initial
-from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_merge
+from umbel.export.formats.checks import OTHER_CODE, check_unloaded, refuse_torch_options
 from umbel.export.messages import ExportRequest, SavedModel
 from umbel.script.weights import Weights
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsuitable, Unsupported
@@ -58,7 +58,7 @@ def export_initial(request: ExportRequest, untrained: Mapping[str, Any] | None) 
 
 
 def save_arrays(request: ExportRequest, arrays: Mapping[str, Array], doubts: list[str]) -> SavedModel:
-    refuse_merge(request)
+    refuse_torch_options(request)
     with Path(request.folder, FILE).open("wb") as file:
         file.writelines(contents(arrays, FILE_METADATA))
     loading = ["from safetensors.numpy import load_file", f'parameters = load_file(f"{{folder}}/{FILE}")']

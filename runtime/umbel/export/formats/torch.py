@@ -35,16 +35,16 @@ def _save(request: ExportRequest, module: torch.nn.Module, processor: Any) -> Sa
 
         if request.merge:
             module = peft.merge_adapters(module)
-        elif peft.has_adapter_format(module):
+        elif peft.has_adapter_format(module) and not request.state_dict:
             return peft.save_adapter(request, module, processor)
     else:
         refuse_merge(request)
     library = sys.modules.get("transformers.modeling_utils")
-    if library and isinstance(module, library.PreTrainedModel):
+    if library and isinstance(module, library.PreTrainedModel) and not request.state_dict:
         from umbel.export.formats.transformers import save_pretrained
 
         return save_pretrained(module, processor, Path(request.folder))
-    if hasattr(module, "save_pretrained"):
+    if hasattr(module, "save_pretrained") and not request.state_dict:
         saved = save_in_own_format(request, module)
     else:
         saved = save_state_dict(module, Path(request.folder))
