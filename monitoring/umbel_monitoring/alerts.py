@@ -1,7 +1,7 @@
 """The alerts, with the thresholds and durations that are shipped.
 
 A count over a window stays high long after the trouble has ended. So each alert with such a window also asks whether
-the trouble goes on.
+the trouble goes on, or keeps returning after pauses (see `_recurs`).
 """
 
 from __future__ import annotations
@@ -24,11 +24,34 @@ CERTIFICATES_END = (
 SAME_JOB = "on (fl_namespace, fl_job)"
 REFUSED_TUNNELS = 'fl_entrance_requests_total{outcome!~"Opened|Unreachable"}'
 OPENED_TUNNELS = 'fl_entrance_requests_total{outcome="Opened"}'
-# The server's round when it last rejected an update. Two rounds later, a whole round has had no rejection.
-ROUND_OF_LAST_REJECTION = (
-    f"last_over_time((max {PER_JOB} (fl_job_round)\n"
-    f"  and sum {PER_JOB} (increase(fl_client_updates_rejected_total[2m])) > 0)[2d:1m])"
+OPERATOR_UPTIME = (
+    "time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds)"
 )
+OPERATOR_RESTARTS = (
+    "max(changes(process_start_time_seconds[<<window>>])\n"
+    "  and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))"
+)
+
+
+def _recurs(is_active: str, window: str = "1h") -> str:
+    """Returns a query for a problem that has paused twice in the window, and so has returned after a pause.
+
+    Such pauses must not end an alert's condition: each would restart its ``for``, and a long one would never pass.
+
+    Args:
+        is_active: A query that is 1 during the problem and 0 in a pause. It is sampled once a minute, so it should
+            notice a pause a minute before the alert does.
+        window: Twice the longest period that is recognized.
+    """
+    return f"resets(({is_active})[{window}:1m]) >= 2"
+
+
+def _round_of_last_rejection(window: str) -> str:
+    """Returns a query for the round of the last rejected update. Two rounds later, a whole round has had none."""
+    return (
+        f"last_over_time((max {PER_JOB} (fl_job_round)\n"
+        f"  and sum {PER_JOB} (increase(fl_client_updates_rejected_total[2m])) > 0)[{window}:1m])"
+    )
 
 
 def _rejected_share(window: str) -> str:
@@ -104,7 +127,10 @@ unless {SAME_JOB}
 )
   > <<ratio>>
 and sum {PER_JOB} (fl_client_updates_rejected_total) > 0
-unless max {PER_JOB} (fl_job_round) >= 2 + {ROUND_OF_LAST_REJECTION}""",
+unless (
+  max {PER_JOB} (fl_job_round) >= 2 + {_round_of_last_rejection("2d")}
+  unless {_recurs(f"max {PER_JOB} (fl_job_round) < bool 2 + " + _round_of_last_rejection("1h"), "2h")}
+)""",
             hold="5m",
             severity="warning",
             summary=f"{JOB} refuses many updates",
@@ -202,7 +228,7 @@ and {SAME_JOB} (
             expr=f"""\
 max by (fl_namespace, fl_job, reason) (fl_federatedjob_failed) == 1
 unless {SAME_JOB}
-  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>> + <<forSeconds>>""",
             hold="0m",
             severity="critical",
             summary=f"{JOB} has failed",
@@ -219,8 +245,11 @@ unless {SAME_JOB}
 (
   max {PER_JOB} (fl_federatedjob_server_ready) == 0
   or max {PER_JOB} (resets(fl_federatedjob_server_ready[63m])) >= 3
-  and max {PER_JOB} (resets(fl_federatedjob_server_ready[21m])) > 0
+  and (
+  max {PER_JOB} (resets(fl_federatedjob_server_ready[21m])) > 0
   and max {PER_JOB} (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
+  or {_recurs(f"max {PER_JOB} (resets(fl_federatedjob_server_ready[20m])) > bool 0", "2h")}
+  )
   and max {PER_JOB} (changes(fl_federatedjob_round[1h])) == 0
 )
 and {SAME_JOB}
@@ -341,11 +370,14 @@ HUB = Group(
         Alert(
             name="UmbelReconcileErrors",
             key="reconcileErrors",
-            expr="""\
+            expr=f"""\
 sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
   and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))
   > <<errors>>
-and sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0""",
+and (
+  sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0
+  or {_recurs("sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0")}
+)""",
             hold="5m",
             severity="warning",
             summary="The operator cannot reconcile {{ $labels.kind }}s",
@@ -373,7 +405,10 @@ and sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0""",
 sum(increase({REFUSED_TUNNELS}[<<window>>]))
   > <<refusals>>
   > sum(increase({OPENED_TUNNELS}[<<window>>]))
-and sum(increase({REFUSED_TUNNELS}[4m])) > 0""",
+and (
+  sum(increase({REFUSED_TUNNELS}[4m])) > 0
+  or {_recurs(f"sum(increase({REFUSED_TUNNELS}[3m])) > bool 0")}
+)""",
             hold="15m",
             severity="warning",
             summary="The entrance refuses most requests",
@@ -408,12 +443,13 @@ and sum(increase({REFUSED_TUNNELS}[4m])) > 0""",
         Alert(
             name="UmbelOperatorRestarts",
             key="operatorRestarts",
-            expr="""\
-max(changes(process_start_time_seconds[<<window>>])
-  and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))
+            expr=f"""\
+{OPERATOR_RESTARTS}
   >= <<restarts>>
-unless time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds)
-  > 240""",
+unless (
+  {OPERATOR_UPTIME} > 240
+  unless {_recurs(f"{OPERATOR_UPTIME} <= bool 180 and {OPERATOR_RESTARTS} > 0")}
+)""",
             hold="0m",
             severity="critical",
             summary="The operator keeps restarting",

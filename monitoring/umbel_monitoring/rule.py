@@ -1,7 +1,7 @@
 """What an alert is, and the two forms it is written in: the chart's template, and rules for promtool.
 
 Expressions and texts name a parameter as ``<<name>>``. The template refers to a value of the chart there, and the rules
-contain the given value.
+contain the given value. ``<<forSeconds>>`` is the alert's ``for`` as a number.
 """
 
 from __future__ import annotations
@@ -19,6 +19,9 @@ RUNBOOK_PREFIX = f'(regexReplaceAll "{FOLDER}" .Values.alerts.runbooks "${{1}}/"
 COMMON_LABELS = (
     '  {{- $labels := merge (dict) (.Values.alerts.labels | default dict) (dict "namespace" .Release.Namespace) }}'
 )
+FOR_SECONDS = "<<forSeconds>>"
+# Neither Helm nor Prometheus 2 converts such a duration to seconds, so "1h30m" is rewritten as "1*3600+30*60+0".
+UNIT_FACTORS = {"ms": "/1000+", "s": "+", "m": "*60+", "h": "*3600+", "d": "*86400+", "w": "*604800+"}
 
 Parameters = Mapping[str, Any]
 
@@ -72,7 +75,8 @@ def rules(
 
 def _rule(alert: Alert, values: Parameters, runbooks: str, namespace: str) -> dict[str, Any]:
     def filled(text: str) -> str:
-        return PARAMETER.sub(lambda match: str(values[match[1]]), text)
+        seconds = re.sub("|".join(UNIT_FACTORS), lambda unit: UNIT_FACTORS[unit[0]], values["for"]) + "0"
+        return PARAMETER.sub(lambda match: str(values[match[1]]), text.replace(FOR_SECONDS, seconds))
 
     return {
         "alert": alert.name,
@@ -104,6 +108,8 @@ def _templated(alert: Alert) -> list[str]:
 
     def filled(text: str) -> str:
         kept = ANNOTATION.sub(lambda match: "{{`" + match[0] + "`}}", text)  # hides Prometheus's templates from Helm
+        to_seconds = " | ".join(f'replace "{unit}" "{factor}"' for unit, factor in UNIT_FACTORS.items())
+        kept = kept.replace(FOR_SECONDS, f"{{{{ {where}.for | {to_seconds} }}}}0")
         return PARAMETER.sub(lambda match: f"{{{{ {where}.{match[1]} }}}}", kept)
 
     def block(name: str, text: str, indent: int) -> list[str]:

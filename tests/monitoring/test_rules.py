@@ -21,7 +21,7 @@ from umbel_monitoring.dashboards import increments
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
 from .scenarios import HEALTHY_HUB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
-from .troubles import BEGIN, PROGRESSING, TROUBLES, Trouble
+from .troubles import BEGIN, PROGRESSING, RECURRING, TROUBLES, Trouble
 
 ROOT = Path(__file__).parents[2]
 BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
@@ -99,8 +99,14 @@ def test_every_alert_is_tried_both_ways() -> None:
     assert {scenario.alert for scenario in SCENARIOS if not scenario.says} == set(ALERTS)
 
 
-def check_firing(trouble: Trouble, end: int, answers: dict[tuple[int, int], bool], rules: Path) -> None:
+def check_firing(
+    trouble: Trouble, end: int, answers: dict[tuple[int, int], bool], folder: Path, hold: str = ""
+) -> None:
     """Plays a trouble that ends at minute ``end``. ``answers``: whether it fires, for spans of minutes."""
+    alert = ALERTS[trouble.alert]
+    values = {alert.key: alert.values | {"for": hold or alert.hold}}
+    rules = folder / "rules.yaml"
+    rules.write_text(yaml.safe_dump(rule.rules([rule.Group("alone", [alert])], values, alerts.RUNBOOKS)))
     asked = [
         {
             "expr": f'group(last_over_time(ALERTS{{alertname="{trouble.alert}", alertstate="firing"}}'
@@ -119,20 +125,20 @@ def check_firing(trouble: Trouble, end: int, answers: dict[tuple[int, int], bool
 
 
 @pytest.mark.parametrize("trouble", [trouble for trouble in TROUBLES if trouble.short], ids=str)
-def test_a_short_disturbance_fires_nothing(trouble: Trouble, rules: Path) -> None:
-    check_firing(trouble, BEGIN + trouble.short, {(0, BEGIN + 90): False}, rules)
+def test_a_short_disturbance_fires_nothing(trouble: Trouble, tmp_path: Path) -> None:
+    check_firing(trouble, BEGIN + trouble.short, {(0, BEGIN + 90): False}, tmp_path)
 
 
 @pytest.mark.parametrize("trouble", TROUBLES, ids=str)
-def test_an_alert_stops_within_five_minutes_of_its_trouble(trouble: Trouble, rules: Path) -> None:
+def test_an_alert_stops_within_five_minutes_of_its_trouble(trouble: Trouble, tmp_path: Path) -> None:
     end = BEGIN + trouble.lasting
     stopped = end + 5 + trouble.stays_true
     before_the_end = (end - 1, end - 1)
-    check_firing(trouble, end, {(0, BEGIN - 1): False, before_the_end: True, (stopped, stopped + 70): False}, rules)
+    check_firing(trouble, end, {(0, BEGIN - 1): False, before_the_end: True, (stopped, stopped + 70): False}, tmp_path)
 
 
 @pytest.mark.parametrize("minutes_apart", [10, 17, 20])
-def test_a_server_that_crashes_slowly_fires_without_a_break_until_a_commit(minutes_apart: int, rules: Path) -> None:
+def test_a_server_that_crashes_slowly_fires_without_a_break_until_a_commit(minutes_apart: int, tmp_path: Path) -> None:
     trouble = Trouble(
         "UmbelServerNotReady",
         "it is killed late in each attempt",
@@ -143,7 +149,17 @@ def test_a_server_that_crashes_slowly_fires_without_a_break_until_a_commit(minut
         },
     )
     each_minute = {(minute, minute): True for minute in range(75, 130)}
-    check_firing(trouble, 130, {**each_minute, (135, 200): False}, rules)
+    check_firing(trouble, 130, {**each_minute, (135, 200): False}, tmp_path)
+
+
+@pytest.mark.parametrize("minutes", [5, 60])
+@pytest.mark.parametrize("trouble", [*TROUBLES, *RECURRING], ids=str)
+def test_a_persistent_problem_fires_with_a_longer_for(trouble: Trouble, minutes: int, tmp_path: Path) -> None:
+    first = BEGIN + minutes + (60 if trouble in RECURRING else 25)
+    without_a_break = {(minute, minute): True for minute in range(first, first + 30)}
+    check_firing(
+        trouble, first + 30, {(0, BEGIN + minutes - 1): False, **without_a_break}, tmp_path, hold=f"{minutes}m"
+    )
 
 
 def test_every_alert_has_a_trouble_that_ends() -> None:

@@ -204,3 +204,33 @@ TROUBLES = [
     ),
     Trouble("UmbelApprovalPending", "a request is answered", {"fl_agent_approvals_pending": while_troubled(1)}),
 ]
+
+
+def bursts(size: int, *, period: int) -> Series:
+    """Returns a counter that grows by ``size`` once in ``period`` minutes."""
+    return lambda moment: size * (moment.bad_minutes // period)
+
+
+# Problems that persist with pauses, while their count stays above the alert's threshold.
+RECURRING = [
+    *(
+        Trouble(
+            "UmbelOperatorRestarts",
+            f"it crashes every {period} minutes",
+            {known.STARTED: lambda moment, period=period: moment.minute // period * period * MINUTE, **OPERATOR},
+        )
+        for period in (6, 14)
+    ),
+    Trouble("UmbelReconcileErrors", "each resync fails", {known.ERRORS: bursts(30, period=10), **OPERATOR}),
+    Trouble(
+        "UmbelEntranceRefuses",
+        "cron starts agents that are refused",
+        {known.MALFORMED: bursts(50, period=5), known.OPENED: lambda _: 9},
+    ),
+    Trouble("UmbelUpdatesRejected", "only in some rounds", {**REJECTIONS, known.REFUSED: bursts(40, period=10)}),
+    Trouble(
+        "UmbelServerNotReady",
+        "it is killed twice in each half hour",
+        {known.READY: lambda moment: int(moment.minute % 30 not in (10, 12)), known.ROUND: lambda _: 0, **PROGRESSING},
+    ),
+]

@@ -57,8 +57,12 @@ groups:
           )
             > {{ .Values.alerts.updatesRejected.ratio }}
           and sum by (fl_namespace, fl_job) (fl_client_updates_rejected_total) > 0
-          unless max by (fl_namespace, fl_job) (fl_job_round) >= 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
+          unless (
+            max by (fl_namespace, fl_job) (fl_job_round) >= 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
             and sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2m])) > 0)[2d:1m])
+            unless resets((max by (fl_namespace, fl_job) (fl_job_round) < bool 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
+            and sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2m])) > 0)[1h:1m]))[2h:1m]) >= 2
+          )
         for: {{ .Values.alerts.updatesRejected.for }}
         labels: {{ merge (dict "severity" .Values.alerts.updatesRejected.severity) $labels | toJson }}
         annotations:
@@ -155,7 +159,7 @@ groups:
         expr: >-
           max by (fl_namespace, fl_job, reason) (fl_federatedjob_failed) == 1
           unless on (fl_namespace, fl_job)
-            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.jobFailed.endedSeconds }}
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.jobFailed.endedSeconds }} + {{ .Values.alerts.jobFailed.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0
         for: {{ .Values.alerts.jobFailed.for }}
         labels: {{ merge (dict "severity" .Values.alerts.jobFailed.severity) $labels | toJson }}
         annotations:
@@ -171,8 +175,11 @@ groups:
           (
             max by (fl_namespace, fl_job) (fl_federatedjob_server_ready) == 0
             or max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[63m])) >= 3
-            and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[21m])) > 0
+            and (
+            max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[21m])) > 0
             and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
+            or resets((max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[20m])) > bool 0)[2h:1m]) >= 2
+            )
             and max by (fl_namespace, fl_job) (changes(fl_federatedjob_round[1h])) == 0
           )
           and on (fl_namespace, fl_job)
@@ -282,7 +289,10 @@ groups:
           sum by (kind, reason) (increase(fl_reconcile_errors_total[{{ .Values.alerts.reconcileErrors.window }}])
             and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.reconcileErrors.window }}]))
             > {{ .Values.alerts.reconcileErrors.errors }}
-          and sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0
+          and (
+            sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0
+            or resets((sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0)[1h:1m]) >= 2
+          )
         for: {{ .Values.alerts.reconcileErrors.for }}
         labels: {{ merge (dict "severity" .Values.alerts.reconcileErrors.severity) $labels | toJson }}
         annotations:
@@ -312,7 +322,10 @@ groups:
           sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[{{ .Values.alerts.entranceRefuses.window }}]))
             > {{ .Values.alerts.entranceRefuses.refusals }}
             > sum(increase(fl_entrance_requests_total{outcome="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
-          and sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[4m])) > 0
+          and (
+            sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[4m])) > 0
+            or resets((sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[3m])) > bool 0)[1h:1m]) >= 2
+          )
         for: {{ .Values.alerts.entranceRefuses.for }}
         labels: {{ merge (dict "severity" .Values.alerts.entranceRefuses.severity) $labels | toJson }}
         annotations:
@@ -355,8 +368,11 @@ groups:
           max(changes(process_start_time_seconds[{{ .Values.alerts.operatorRestarts.window }}])
             and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.operatorRestarts.window }}]))
             >= {{ .Values.alerts.operatorRestarts.restarts }}
-          unless time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds)
-            > 240
+          unless (
+            time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds) > 240
+            unless resets((time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds) <= bool 180 and max(changes(process_start_time_seconds[{{ .Values.alerts.operatorRestarts.window }}])
+            and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.operatorRestarts.window }}])) > 0)[1h:1m]) >= 2
+          )
         for: {{ .Values.alerts.operatorRestarts.for }}
         labels: {{ merge (dict "severity" .Values.alerts.operatorRestarts.severity) $labels | toJson }}
         annotations:
