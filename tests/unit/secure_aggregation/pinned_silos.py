@@ -32,7 +32,7 @@ class Silo:
     """A real silo, for which the test plays the server. ``named``: the name in its certificate, if that is another."""
 
     def __init__(
-        self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", old=False
+        self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", old=False, journal=()
     ) -> None:
         certificate, key = authority.identity(pki.silo_id(pki.TRUST_DOMAIN, named or name))
         public = x509.load_pem_x509_certificate(certificate).public_key()
@@ -45,7 +45,7 @@ class Silo:
             "uid",
             terms,
             lambda: identity,
-            UnmaskingJournal([], self.journal_lines.append),
+            UnmaskingJournal(journal, self.journal_lines.append),
             self.objections.append,
             old_encoding=old,
         )

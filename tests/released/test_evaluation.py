@@ -1,0 +1,47 @@
+"""An evaluation job of an earlier release keeps its approvals and its results."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+from commands import umbel
+from unit.operator.hub.world import World
+
+from umbel_operator.agent.values import federatedclient
+from umbel_operator.agent.values.answers import approval_state, read_answers
+from umbel_operator.agent.values.request import read_requests, request_of
+
+from .releases import files
+from .test_files import kept
+
+
+@files("approvals/*/answers.json")
+def test_an_approval_covers_the_request_of_todays_hub(file: Path) -> None:
+    """The folder has each silo's request and answer, as the release stored them for the manifest of the same name."""
+    manifest = file.parents[2] / f"manifests/{file.parent.name}.yaml"
+    world = World(**yaml.safe_load(manifest.read_text())["spec"])
+    world.settle()
+    requests = [request_of(federatedclient.read(client)) for client in world.clients.values()]
+    stored = read_requests(file.with_name("requests.json").read_text())
+    assert {request.name: request.terms for request in requests} == {name: old.terms for name, old in stored.items()}
+    answers = read_answers(file.read_text())
+    assert {approval_state(request, answers) for request in requests} == {"Approved"}
+
+
+@pytest.mark.process
+@files("evaluation/record.json")
+def test_the_record_has_all_that_the_release_published(file: Path, tmp_path: Path) -> None:
+    """``record.json`` is the line of the release's history, without times and byte counts."""
+    shutil.copy(file.with_name("client.py"), tmp_path)
+    job = shutil.copy(file.parents[1] / "manifests/evaluation.yaml", tmp_path)
+    umbel("run", job, "--out", tmp_path / "run")
+
+    def parse(text: str) -> object:
+        return json.loads(text, parse_float=lambda number: round(float(number), 9))
+
+    record = parse((tmp_path / "run/server/state/history.jsonl").read_text())
+    assert kept(parse(file.read_text()), record), record
