@@ -31,7 +31,7 @@ FOREIGN_OPTIONS = {
     "--mem",
     "--user",
     "--now",
-    "--unit",
+    "--user-unit",
     "--replicas",
     "--install",
     "--no-cache",

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import subprocess
 import tomllib
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -66,3 +68,12 @@ def unpacked(file: Path, folder: Path) -> Path:
     facts = folder / "run/run.json"
     facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
     return folder / "run"
+
+
+def kept(given: Any, read: Any) -> bool:
+    """Whether all that was given is among what was read, which may have more fields."""
+    if isinstance(given, Mapping):
+        return isinstance(read, Mapping) and all(key in read and kept(given[key], read[key]) for key in given)
+    if isinstance(given, list):
+        return len(given) == len(read) and all(map(kept, given, read))
+    return bool(given == read)

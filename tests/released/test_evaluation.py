@@ -15,8 +15,7 @@ from umbel_operator.agent.values import federatedclient
 from umbel_operator.agent.values.answers import approval_state, read_answers
 from umbel_operator.agent.values.request import read_requests, request_of
 
-from .releases import files
-from .test_files import kept
+from .releases import files, kept
 
 
 @files("approvals/*/answers.json")

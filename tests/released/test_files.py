@@ -2,25 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
 import yaml
 
 from umbel.job import load, resolve
 from umbel_operator.agent.settings import site
 
-from .releases import files
-
-
-def kept(given: Any, read: Any) -> bool:
-    """Whether all that was given is among what was read, which may have more fields."""
-    if isinstance(given, Mapping):
-        return isinstance(read, Mapping) and all(key in read and kept(given[key], read[key]) for key in given)
-    if isinstance(given, list):
-        return len(given) == len(read) and all(map(kept, given, read))
-    return bool(given == read)
+from .releases import files, kept
 
 
 @files("manifests/*.yaml")

@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from unit.secure_aggregation.pinned_silos import SILOS, Silo, context
-from unit.secure_aggregation.test_lying_server import confirmed, until_uploaded
+from unit.secure_aggregation.pinned_silos import SILOS, Silo, confirmed, context, until_uploaded
 
 from .releases import files
 

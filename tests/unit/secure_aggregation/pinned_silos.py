@@ -70,3 +70,16 @@ def context(**changes) -> bytes:
 def all_keys(silos: dict[str, Silo], begin: bytes = context(), **to_some: bytes) -> pb.AllKeys:
     """Begins a sum, and collects the keys. ``to_some``: other contexts for single silos."""
     return pb.AllKeys(of={name: it.tell(begin=to_some.get(name, begin)).keys for name, it in silos.items()})
+
+
+def until_uploaded(silos: dict[str, Silo], begin: bytes = context()) -> None:
+    keys = all_keys(silos, begin)
+    sealed = {name: it.tell(all_keys=keys).shares.of for name, it in silos.items()}
+    for name, it in silos.items():
+        it.tell(your_shares=pb.BySilo(of={peer: sealed[peer][name] for peer in silos if peer != name}))
+        it.upload()
+
+
+def confirmed(silos: dict[str, Silo], signers: str, survivors: str) -> pb.BySilo:
+    """Returns the signatures on a list of survivors. Each letter is a silo."""
+    return pb.BySilo(of={name: silos[name].tell(survivors=pb.Names(names=survivors)).confirm for name in signers})

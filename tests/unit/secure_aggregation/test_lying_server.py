@@ -22,20 +22,7 @@ from umbel.tensors.layout import Layout
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 
-from .pinned_silos import JOB, SILOS, TERMS, Silo, all_keys, context
-
-
-def until_uploaded(silos: dict[str, Silo], begin: bytes = context()) -> None:
-    keys = all_keys(silos, begin)
-    sealed = {name: it.tell(all_keys=keys).shares.of for name, it in silos.items()}
-    for name, it in silos.items():
-        it.tell(your_shares=pb.BySilo(of={peer: sealed[peer][name] for peer in silos if peer != name}))
-        it.upload()
-
-
-def confirmed(silos: dict[str, Silo], signers: str, survivors: str) -> pb.BySilo:
-    """Returns the signatures on a list of survivors. Each letter is a silo."""
-    return pb.BySilo(of={name: silos[name].tell(survivors=pb.Names(names=survivors)).confirm for name in signers})
+from .pinned_silos import JOB, SILOS, TERMS, Silo, all_keys, confirmed, context, until_uploaded
 
 
 @pytest.fixture
