@@ -33,6 +33,11 @@ class Registry:
         """Returns the image's name with its digest."""
         return f"{self.address}/{name}@{self._uploader.push(archive, name, tag)}"
 
+    def collect_untagged(self) -> None:
+        """Deletes every image that has no tag. Nobody may push meanwhile."""
+        command = ["docker-registry", "garbage-collect", "--delete-untagged", self._folder / "registry.json"]
+        subprocess.run(command, env=_path(), stdout=subprocess.DEVNULL, check=True)
+
     def push_code(self, code: Path, name: str, *frameworks: str) -> str:
         """Pushes the client image with these files in /app, and with the frameworks in a cached layer below Umbel."""
         context = shutil.copytree(code, self._folder / name, ignore=shutil.ignore_patterns("__pycache__"))

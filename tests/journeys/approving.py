@@ -11,7 +11,7 @@ from pathlib import Path
 from agent.silos_with_agents import running
 from api.operator_process import Operator, install
 from umbel_cluster import charts, plane
-from umbel_cluster.api import Api, serving
+from umbel_cluster.api import serving
 
 from .balancer import Balancer
 from .hub_with_agents import HubWithAgents
@@ -23,10 +23,6 @@ SERVER_PORT = 8443
 
 
 class ApprovingHub(HubWithAgents):
-    @property
-    def api(self) -> Api:
-        return self._api
-
     def approve(self, job: str, *options: str) -> None:
         """Approves once the job waits for that, as it would for people."""
         self.name = job

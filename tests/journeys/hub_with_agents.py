@@ -38,6 +38,10 @@ class HubWithAgents(Hub):
         self._agents: dict[str, Agent] = {}
         self.image_for: Callable[[Object], str] = lambda app: IMAGE
 
+    @property
+    def api(self) -> Api:
+        return self._api
+
     @contextlib.contextmanager
     def agent(
         self, silo: str, backend: Object, policy: Object = POLICY, user: OrdinaryUser | None = None, **environment: str
