@@ -173,6 +173,8 @@ def test_resume_does_not_take_a_later_job_of_the_same_name(hub: Hub) -> None:
     ("status", "history", "is_kept"),
     [
         ({}, b"", False),
+        (status_of("WaitingForApproval") | {"model": {"round": 0}}, b"", False),
+        (status_of("WaitingForApproval") | {"model": {"round": 1}}, b"", True),
         (status_of("WaitingForApproval"), CliError("no pod"), False),
         (status_of("WaitingForSilos"), b"", False),
         (status_of("Failed"), b"", False),

@@ -125,7 +125,8 @@ async def _may_have_started(kube: Kube, job: Object) -> bool:
     """Whether the job's volume may hold a round or a result. In doubt, the answer is yes."""
     status = job.get("status") or {}
     state = job_state(job)
-    has_results = any(status.get(field) for field in ("history", "model", "initialMetrics"))
+    # status.model also describes the initial model, as round 0.
+    has_results = status.get("history") or status.get("initialMetrics") or (status.get("model") or {}).get("round")
     if has_results or (status.get("round") or {}).get("number") or state in (reasons.TRAINING, reasons.COMPLETE):
         return True
     if state in HELD_BY_OPERATOR:
