@@ -81,6 +81,8 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
                     "pooled": attempt.get("pooled", ()),
                 }
     if restored in committed:  # the closing round may have added only the metrics of a test set
+        inherited = set(committed[restored].get("pooled", ())) - set(last.get("evaluate", ()))
+        last = {**last, "pooled": [*inherited, *last.get("pooled", ())]}
         last = {**last, "evaluate": {**committed[restored].get("evaluate", {}), **last.get("evaluate", {})}}
     committed.pop(0, None)  # the evaluation of a model that was not trained
     obstacles = list(_find_obstacles(origin, list(committed.values()), round))
