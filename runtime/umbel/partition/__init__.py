@@ -1,10 +1,10 @@
-"""Functions that split one dataset into parts, one for each client of an experiment. Start with `partitioners`.
+"""Functions that split one dataset into parts, one for each client of an experiment.
 
 Each client computes the whole partition and takes its own part. This works because the same arguments give the same
 rows in every process and on every machine. The module imports nothing but NumPy.
 """
 
-# The docstring above is a part of the manual. To change this package, begin at `partitioners`.
+# The docstring above is a part of the manual. To change this package, start with `partitioners`.
 
 from __future__ import annotations
 

@@ -1,12 +1,10 @@
 """Federates an existing training script. Outside a job these functions do nothing, so the script still trains alone.
 
-Start with `run`.
-
 In a job, the script runs once in each silo, and keeps running. At the end of a round it sends its weights, and loads
 the global weights in place. Its optimizer, schedulers and variables persist across rounds.
 """
 
-# The docstring above is a part of the manual. To change this package, begin at `run`.
+# The docstring above is a part of the manual. To change this package, start with `run`.
 
 from __future__ import annotations
 
