@@ -1,4 +1,10 @@
-"""Clients for PyTorch. Using this module imports torch."""
+"""Provides the public API for PyTorch clients. Using this module imports torch.
+
+- `federate` makes a client from the functions of a training script.
+- `federate_loss` makes a client from a per-example loss, which Umbel trains with DP-SGD.
+- `federate_many` makes an SGD client, of which a simulation trains many at once.
+- `load` loads a job's model into a module.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """FedAvg, federated averaging (McMahan 2017, arXiv 1602.05629): x += η Σ p_k D_k, where D_k is the update of silo k.
 
-FedProx (Li 2020, arXiv 1812.06127) is the same at the server.
+x is the model, η the server learning rate, and p_k the silo's weight. FedProx (Li 2020, arXiv 1812.06127) is the same
+at the server.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ class FedAvg(Strategy):
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)
         self.rate = self.parameters["serverLearningRate"]
-        self._bound = 1.0
+        self._bound = 1.0  # the sum of the weights if every invited member sends an update
 
     def configure(self, start: RoundStart) -> None:
         self._bound = float(start.members if self.uniform else start.examples)

@@ -63,7 +63,21 @@ def run_simulation(
     rounds: int | None = None,
     dry_run: bool = False,
 ) -> int:
-    """Returns the exit code. Raises JobError or CliError."""
+    """Runs a new simulation, prints its result, and returns the exit code.
+
+    Args:
+        job: The path of the job's manifest.
+        given: The simulation settings from the command line, which override simulation.yaml.
+        out: The run directory, or None to create one named after the job.
+        machines: Where the clients train.
+        table_options: The values of ``--table`` and of ``--names``.
+        rounds: Overrides the job's number of rounds.
+        dry_run: Whether to print the plan instead of running it.
+
+    Raises:
+        JobError: The job is invalid.
+        CliError: The simulation cannot run as requested.
+    """
     loaded, text = for_rounds(load(job), job, rounds)
     settings = tables.from_options(loaded, *table_options)
     warn_of_changes(job)
@@ -80,7 +94,7 @@ def run_simulation(
     plan = prepare(loaded, tables.for_simulation(read(job.resolve().parent), settings), given)
     check_plan(plan, local=not machines.dask)
     if dry_run:
-        click.echo(_settings(plan, {**read(job.resolve().parent), **given}))
+        click.echo(_render_settings(plan, {**read(job.resolve().parent), **given}))
         return exit_codes.DONE
     stop_as_at_ctrl_c()
     run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, {}, text=text)
@@ -90,7 +104,7 @@ def run_simulation(
 
 
 def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
-    """Returns the exit code. Raises JobError or CliError."""
+    """Resumes the simulation in a run directory, and returns the exit code. Raises JobError or CliError."""
     run = RunDirectory.open(path)
     if load(run.job).spec.app.program:
         raise CliError(f"{path}: the simulation of a program cannot be continued; start it again, or use `umbel run`")
@@ -114,10 +128,15 @@ def simulate_visibly(
     *,
     show_warnings: bool = True,
 ) -> SimulationResult:
-    """Run a simulation, and show its progress under this title unless ``quiet``. For the rest, see `simulate`."""
+    """Runs a simulation, and shows its progress under ``title`` unless ``quiet``.
+
+    Args:
+        told: The errors that earlier simulations of the same command have shown. New errors are added to the set.
+        show_warnings: False if the caller shows the warnings afterwards. See `simulate`.
+    """
     with run.held():
         if not quiet:
-            click.echo(f"{title}: {_extent(plan)}, in {short(run.path)}")
+            click.echo(f"{title}: {_describe_size(plan)}, in {short(run.path)}")
         if not quiet and plan.silos and not plan.baseline:
             for line in datasets.lines(plan.job, plan.settings.data or {}):
                 click.echo(line)
@@ -131,13 +150,13 @@ def simulate_visibly(
 
 
 def stop_as_at_ctrl_c() -> None:
-    """Make TERM and HUP act like Ctrl-C. If they are ignored, as by nohup, they stay ignored."""
+    """Makes SIGTERM and SIGHUP act like Ctrl-C. If they are ignored, as by nohup, they stay ignored."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
 
 
-def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
+def _render_settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
     """Returns a simulation.yaml with all defaults. The size of the simulation and the warnings are comments in it."""
     settings = annotate(plan.settings.model_dump(mode="json", by_alias=True), given)
     warnings = (f"warning: {risk}" for risk in ineffective(plan.job))
@@ -146,10 +165,10 @@ def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
     if plan.job.spec.pool and MEMBER.holds(plan.job.spec):  # `umbel run --dry-run` takes no pool
         noise += noise_plan(plan.job, Path(), {})
         noise += describe_population(plan.job, plan.population, plan.device.drop_out)
-    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *comment(noise), *remarks])
+    return "\n".join([f"# {plan.job.metadata.name}: {_describe_size(plan)}", *settings, *comment(noise), *remarks])
 
 
-def _extent(plan: SimulationPlan) -> str:
+def _describe_size(plan: SimulationPlan) -> str:
     rounds = plan.job.spec.rounds
     if plan.job.spec.only_evaluates:
         return f"an evaluation in {plan.population:,} virtual client{'s' * (plan.population > 1)}"

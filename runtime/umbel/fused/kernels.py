@@ -1,11 +1,14 @@
-"""The code that Numba compiles. Each kernel repeats the floating-point operations of its NumPy definition, in order.
+"""Numba kernels that speed up Int4 compression, aggregation and the server's model update.
+
+`umbel.fused.loops` calls and documents them. Each kernel repeats the floating-point operations of its NumPy definition,
+in order.
 
 There is no fast-math, so LLVM neither reorders operations nor contracts them into a fused multiply-add. Numba does not
 know bfloat16, so such arrays come as uint16, and `load` and `stored_like` convert their values.
 
-An Int4 kernel has one block in each row of its arrays. It stops before the first block that has an unusual value, which
-it leaves unchanged, and returns how many blocks it has done. Numba widens every integer operation to 64 bits; the many
-casts narrow them again, so that LLVM can vectorize the loops.
+An Int4 kernel has one block in each row of its arrays. It stops before the first block with a value that is not finite
+or too large, leaves that block unchanged, and returns the number of blocks processed. Numba widens every integer
+operation to 64 bits; the many casts narrow them again, so that LLVM can vectorize the loops.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ LARGEST_USUAL_BITS = float32(LARGEST_USUAL).view(uint32)
 Array = Any  # inside a kernel, arrays and numbers have Numba's types
 Number = Any
 
-# The model "numpy" lets a division by zero pass, where Python's would put a check into each loop.
+# error_model="numpy" allows division by zero, whereas "python" would add a check to each loop.
 helper: Callable[[Callable[..., Any]], Callable[..., Any]] = register_jitable(error_model="numpy", forceinline=True)
 
 
@@ -58,12 +61,13 @@ def to_bfloat16(value: Number) -> Number:
     return uint16((rounded if value == value else quiet_nan) >> uint32(16))
 
 
+# `load` and `stored_like` are stubs. Numba compiles the implementation that `choose_*` selects for the element type.
 def load(element: Number) -> Number:
     """Returns an element of an array of weights as a float32."""
 
 
 def stored_like(element: Number, value: Number) -> Number:
-    """Returns a float32 as the array of ``element`` stores it."""
+    """Converts a float32 to the storage type of ``element``."""
 
 
 def choose_load(element: Number) -> Number:
@@ -183,8 +187,8 @@ def encode_difference(master: Array, weights: Array, encoded: Array, values: Arr
 
 def add_to_sum(update: Array, factor: Number, offset: Number, total: Array, overwrite: bool) -> None:
     for index in range(len(update)):
-        pattern = float64(float64(load(update[index])) * factor + offset).view(int64)
-        total[index] = pattern if overwrite else total[index] + pattern
+        bits = float64(float64(load(update[index])) * factor + offset).view(int64)
+        total[index] = bits if overwrite else total[index] + bits
 
 
 def read_sum(total: Array, patterns: Number, offset: Number, out: Array) -> None:

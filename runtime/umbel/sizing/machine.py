@@ -1,5 +1,7 @@
-"""Finds out how much memory, CPU time and disk space this process can have. What cannot be found out counts as
-unlimited."""
+"""Reads the memory, CPU and disk limits of this process. An unknown limit counts as unlimited.
+
+The memory and CPU limits come from /proc and from control groups (cgroups).
+"""
 
 from __future__ import annotations
 
@@ -34,9 +36,9 @@ def installed_memory() -> float:
 
 
 def room_above_peaks() -> float:
-    """Returns the bytes that remain under the memory limits if all processes there return to their peaks at once.
+    """Returns the memory headroom in bytes if all processes of a limited cgroup reach their past peaks at once.
 
-    Shared memory and mapped files are left out. Without a limit, it is what the machine has available now.
+    Shared memory and mapped files are not counted. Without a limit, returns the machine's available memory.
     """
     room = _read_sizes(PROC / "meminfo").get("MemAvailable", math.inf)
     for file in _limit_files("memory", "memory.max", "memory.limit_in_bytes"):
@@ -79,7 +81,11 @@ def container_limit() -> float:
 
 
 def name_memory_limit(ending: str) -> str:
-    """Returns how a child has ended, as `describe_end` says it, with the limit that a killed one may have reached."""
+    """Adds the container's memory limit to the exit description of a killed child process, as a possible cause.
+
+    Args:
+        ending: The result of `describe_end`. It is returned unchanged for other exits, or if there is no limit.
+    """
     if ending != KILLED or container_limit() >= installed_memory():
         return ending
     return f"{BY_SIGKILL}; it may have needed more than its memory limit of {container_limit() / MIB:.0f} MiB"
@@ -91,7 +97,7 @@ def cores() -> int:
 
 
 def find_cpu_limit() -> tuple[float, Path | None]:
-    """Returns the cores that this process may use, and the control group that says so; None if none does."""
+    """Returns the CPU limit in cores, and the cgroup that sets it, or None if no cgroup does."""
     limits: list[tuple[float, Path | None]] = []
     for file in _limit_files("cpu", "cpu.max", "cpu.cfs_quota_us"):
         with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
@@ -105,7 +111,7 @@ def find_cpu_limit() -> tuple[float, Path | None]:
 
 
 def find_memory_limit() -> tuple[float, Path | None]:
-    """Returns the bytes that this process may use, and the control group that says so; None if none does."""
+    """Returns the memory limit in bytes, and the cgroup that sets it, or None if no cgroup does."""
     limits: list[tuple[float, Path | None]] = [(installed_memory(), None)]
     for file in _limit_files("memory", "memory.max", "memory.limit_in_bytes"):
         with contextlib.suppress(OSError, ValueError):  # no such file, or "max"

@@ -1,4 +1,7 @@
-"""One trial, wherever it runs."""
+"""Defines a trial: a test run of a job on one silo's data, which an administrator starts with `umbel agent try`.
+
+All backends (process, container, pod and Slurm) take the same `Trial`.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +15,20 @@ from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.values.federatedclient import FederatedClient
 
-LOOK_SECONDS = 1.0
+LOOK_SECONDS = 1.0  # the polling interval
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One run of a job by this silo alone.
+    """The inputs and output callbacks for one run of a job by this silo alone.
 
-    ``client``: what a hub would ask of this silo, with one task. ``show`` gets the output of the trial's process,
-    and ``tell`` a message for the administrator."""
+    Attributes:
+        client: The FederatedClient that a hub would create for this silo, reduced to a single task (one rank).
+        site: The silo's site file.
+        request: What the trial's process should run.
+        show: Receives the output of the trial's process.
+        tell: Receives messages for the administrator.
+    """
 
     client: FederatedClient
     site: SiteFile
@@ -29,16 +37,21 @@ class Trial:
     tell: Callable[[str], None]
 
     def variables(self, **paths: Any) -> dict[str, str]:
-        """Returns what the trial's process needs besides a client's variables. ``paths``: the fields of the request
-        that depend on the place."""
+        """Returns the environment variables for the trial's process: the table settings and the encoded request.
+
+        The backend adds a client's other variables.
+
+        Args:
+            **paths: The request fields that depend on the backend, such as ``data`` and ``state``.
+        """
         return client_variables.table(self.client, self.site) | replace(self.request, **paths).encode()
 
     async def wait_for_turn(self, count_others: Callable[[], Awaitable[int]]) -> None:
-        """Returns when fewer clients and trials are ahead of this one than the site allows at once."""
+        """Waits until fewer than ``policy.maxClients`` clients and trials are ahead of this trial."""
         limit = self.site.policy.max_clients
-        has_told = False
+        notified = False
         while limit is not None and await count_others() >= limit:
-            if not has_told:
+            if not notified:
                 self.tell(f"waiting for its turn, since policy.maxClients is {limit}")
-                has_told = True
+                notified = True
             await asyncio.sleep(LOOK_SECONDS)

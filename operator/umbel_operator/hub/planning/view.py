@@ -1,4 +1,4 @@
-"""What a reconcile has found out about a job. The objects and the status are built from it."""
+"""Holds one reconcile's snapshot of a job, from which the Kubernetes objects and the job status are built."""
 
 from __future__ import annotations
 
@@ -21,9 +21,13 @@ from umbel_operator.hub.settings import HubSettings
 class JobView:
     """A job together with everything that one reconcile has derived about it.
 
-    ``url``: the address at which silos reach the server; None if there is none yet. ``model``: the newest released
-    model, as the status describes it. ``admission``: None for a job that is suspended or over. ``running``: see
-    `running_spec`.
+    Attributes:
+        obj: The job as a raw Kubernetes object.
+        job: The parsed job.
+        url: The address at which silos reach the server, or None if there is none yet.
+        model: The newest released model, as the status describes it.
+        admission: The admission decision, or None for a job that is suspended or over.
+        running: The spec in the server's ConfigMap, or None if that is missing or was modified. See `running_spec`.
     """
 
     obj: Object
@@ -45,6 +49,7 @@ class JobView:
 
     @property
     def silence(self) -> Silence | None:
+        """The state of a server that has started but does not respond; otherwise None."""
         return find_silence(self.obj, self.observed, self.now) if self.stage.server_runs else None
 
     def client(self, silo: str) -> str:

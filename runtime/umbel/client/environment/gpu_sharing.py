@@ -1,7 +1,7 @@
 """Lets the silos of a local run or a simulation share the machine's GPUs.
 
 Code that asks for "the GPU" gets the first one that it sees. So each silo sees the same GPUs as without Umbel, but in
-an order that begins with another one.
+a rotated order, so that the silos default to different GPUs.
 """
 
 from __future__ import annotations
@@ -18,13 +18,17 @@ OTHER_LISTS = ("HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK"
 
 
 def share_gpus(environment: Mapping[str, str], first_gpu: int = 0) -> dict[str, str]:
-    """Returns the environment for a process that has to prefer the GPU with this number, counted in a circle."""
+    """Returns a copy of the environment with the visible GPUs rotated, and memory preallocation off by default.
+
+    Args:
+        first_gpu: The index of the GPU to list first, modulo the number of visible GPUs.
+    """
     shared = NO_RESERVING | dict(environment)
     if any(name in environment for name in JAX_SHARES) and "XLA_PYTHON_CLIENT_PREALLOCATE" not in environment:
         del shared["XLA_PYTHON_CLIENT_PREALLOCATE"]
     if not first_gpu:
         return shared
-    # Only one list is turned, since the numbers in one of AMD's refer to the entries of the other.
+    # Only one variable is rotated, since the indices in one of AMD's two variables refer to the other's entries.
     name = next((name for name in (VISIBLE, *OTHER_LISTS) if name in environment), None)
     gpus = listed_gpus(environment[name]) if name else [str(number) for number in range(count_nvidia_gpus())]
     if len(gpus) > 1:
@@ -34,7 +38,7 @@ def share_gpus(environment: Mapping[str, str], first_gpu: int = 0) -> dict[str, 
 
 
 def release_cache() -> None:
-    """Gives back the GPU memory that torch holds for later tensors."""
+    """Frees the GPU memory that torch has cached for later tensors."""
     torch = sys.modules.get("torch")
     if torch is None:
         return

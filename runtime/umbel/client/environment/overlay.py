@@ -1,11 +1,12 @@
-"""A writable directory in which the files of another directory, its source, can be read.
+"""Provides a writable, copy-on-write view of a source directory, which may be read-only or shared between clients.
 
 An overlay file system needs privileges that neither a pod nor a laptop grants. So the directory is filled with symbolic
 links, and an audit hook replaces a link by a copy before Python writes to it. The hook does not see native code such as
 `torch.save`, so checkpoints are copied beforehand.
 
-A top-level folder is either one link or is mirrored with all its subfolders, because `os.walk` would skip a linked
-subfolder. Several ranks may fill one overlay at the same time.
+To mirror a folder is to recreate it as a real directory with links to its files. A top-level folder is either one link
+or is mirrored with all its subfolders, because `os.walk` would skip a linked subfolder. Several ranks may fill one
+overlay at the same time.
 """
 
 from __future__ import annotations
@@ -35,9 +36,12 @@ EVENTS = frozenset({"open", *CHANGES, *WALKS})
 
 
 class Overlay:
-    """A writable directory that stands for a folder of the user's code.
+    """A copy-on-write view of a folder of the user's code.
 
-    ``root`` holds everything that the overlay makes. ``path`` is the directory that stands for ``source``.
+    Attributes:
+        source: The user's folder.
+        root: The directory that holds everything that the overlay creates.
+        path: The directory below ``root`` to use in place of ``source``.
     """
 
     def __init__(self, source: Path, root: Path) -> None:
@@ -51,38 +55,42 @@ class Overlay:
         self._busy = False
 
     def fill(self, budget: int | None = None) -> None:
-        """Adds the source's files. Files that were written here earlier stay. ``budget``: the bytes for copies."""
+        """Links or copies the source's files into the overlay. Files that were written here earlier stay.
+
+        Args:
+            budget: The maximum total size of the checkpoint copies, in bytes.
+        """
         if budget is not None:
             self._budget = budget
         self.path.mkdir(parents=True, exist_ok=True)
-        for source, own in zip(self.source.parents, self.path.parents[: len(PARENTS)], strict=False):
+        for source, destination in zip(self.source.parents, self.path.parents[: len(PARENTS)], strict=False):
             for entry in _entries(source):
                 if not entry.name.startswith(".") or entry.name == ".env":
-                    _link(Path(entry), own / entry.name)
+                    _link(Path(entry), destination / entry.name)
         for entry in sorted(_entries(self.source), key=os.path.isdir):  # top-level checkpoints are copied first
             source = Path(entry)
-            own = self.path / entry.name
+            destination = self.path / entry.name
             if source == self.root:  # the client was started in its own state directory
                 continue
-            if own.exists() or self._is_small(source):
-                self._mirror(source, own)
+            if destination.exists() or self._is_small(source):
+                self._mirror(source, destination)
             else:
-                _link(source, own)
+                _link(source, destination)
 
     def prune(self) -> None:
-        """Removes all but what was written here."""
+        """Removes the links, unmodified copies and empty folders, leaving only the files that were written here."""
         with contextlib.suppress(OSError):
             self._list_of_copies.unlink()
         for folder, folders, files in os.walk(self.root, topdown=False):
             for path in (Path(folder, name) for name in (*folders, *files)):
                 with contextlib.suppress(OSError):
-                    if self._is_borrowed(path):
+                    if self._is_link_or_unmodified_copy(path):
                         path.unlink()
             with contextlib.suppress(OSError):
                 os.rmdir(folder)
 
     def audit(self, event: str, arguments: tuple[Any, ...]) -> None:
-        """The hook for `sys.addaudithook`."""
+        """Replaces links before Python writes through them or walks the overlay. A hook for `sys.addaudithook`."""
         if event not in EVENTS:
             return
         if event == "open":
@@ -123,29 +131,33 @@ class Overlay:
                 self._busy = False
 
     def _expand(self, source: Path, link: Path) -> None:
-        """Mirrors the folder aside, because other processes may be reading through the link."""
-        aside = _beside(link)
-        self._mirror(source, aside)
+        """Replaces a folder's link with a mirror.
+
+        The mirror is built under a temporary name, because other processes may be reading through the link.
+        """
+        temporary = _temporary_sibling(link)
+        self._mirror(source, temporary)
         try:
             link.unlink()
-            aside.rename(link)
+            temporary.rename(link)
         except OSError:  # another process was faster
-            shutil.rmtree(aside)
+            shutil.rmtree(temporary)
 
-    def _mirror(self, source: Path, own: Path) -> None:
-        if own.is_symlink() or own.is_file():
+    def _mirror(self, source: Path, destination: Path) -> None:
+        if destination.is_symlink() or destination.is_file():
             return
         if self._can_mirror(source):
-            own.mkdir(exist_ok=True)
+            destination.mkdir(exist_ok=True)
             for entry in _entries(source):
-                self._mirror(Path(entry), own / entry.name)
-        elif not own.exists() and self._reserve_copy(source):
-            _copy(source, own)
-            self._note_copy(source, own)
+                self._mirror(Path(entry), destination / entry.name)
+        elif not destination.exists() and self._reserve_copy(source):
+            _copy(source, destination)
+            self._record_copy(source, destination)
         else:
-            _link(source, own)
+            _link(source, destination)
 
-    def _note_copy(self, source: Path, copy: Path) -> None:
+    def _record_copy(self, source: Path, copy: Path) -> None:
+        """Records a copy, so that it does not count as a file saved by the user's code unless it changes."""
         status = copy.stat()
         with self._list_of_copies.open("a") as file:
             print(json.dumps([str(source.relative_to(self.source)), status.st_size, status.st_mtime_ns]), file=file)
@@ -179,16 +191,16 @@ class Overlay:
         target = path.readlink() if os.path.islink(path) else None
         return target is not None and target.is_relative_to(self.source) and not target.is_relative_to(self.root)
 
-    def _is_borrowed(self, path: Path) -> bool:
+    def _is_link_or_unmodified_copy(self, path: Path) -> bool:
         """Whether this is one of the overlay's links, or a copy that has not changed."""
         if path.is_symlink():
             target = path.readlink()
             return target.is_absolute() and target.name == path.name and not target.is_relative_to(self.root)
         if not path.is_file() or not path.is_relative_to(self.path):
             return False
-        own = path.stat()
+        copy = path.stat()
         source = (self.source / path.relative_to(self.path)).stat()
-        return (own.st_size, own.st_mtime_ns) == (source.st_size, source.st_mtime_ns)
+        return (copy.st_size, copy.st_mtime_ns) == (source.st_size, source.st_mtime_ns)
 
 
 def _entries(folder: Path) -> list[os.DirEntry[str]]:
@@ -199,18 +211,18 @@ def _entries(folder: Path) -> list[os.DirEntry[str]]:
         return []
 
 
-def _link(source: Path, own: Path) -> None:
+def _link(source: Path, destination: Path) -> None:
     with contextlib.suppress(FileExistsError):
-        own.symlink_to(source)
+        destination.symlink_to(source)
 
 
-def _copy(source: Path, own: Path) -> None:
-    aside = _beside(own)
+def _copy(source: Path, destination: Path) -> None:
+    temporary = _temporary_sibling(destination)
     found = source.stat()
-    shutil.copyfile(source, aside)
-    os.utime(aside, ns=(found.st_atime_ns, found.st_mtime_ns))
-    aside.replace(own)
+    shutil.copyfile(source, temporary)
+    os.utime(temporary, ns=(found.st_atime_ns, found.st_mtime_ns))
+    temporary.replace(destination)
 
 
-def _beside(path: Path) -> Path:
+def _temporary_sibling(path: Path) -> Path:
     return path.with_name(f".{uuid.uuid4().hex}")

@@ -1,4 +1,4 @@
-"""Makes the config of a saved adapter name its base model so that it is found from any folder."""
+"""Rewrites the base model's path in a saved PEFT adapter's config, so that the adapter loads from any folder."""
 
 from __future__ import annotations
 
@@ -13,9 +13,15 @@ BASE = "base_model_name_or_path"
 
 
 def locate_base(config: Path, workdir: str, location: str | None = None) -> str:
-    """Returns the base's name on the Hub or its absolute path, and writes that into the adapter's ``config``.
+    """Writes the base model's Hugging Face Hub name or absolute path into the adapter's config, and returns it.
 
-    ``location``: from where the base was loaded; by default what the config says. Raises LoadsOtherModel.
+    Args:
+        config: The path of adapter_config.json.
+        workdir: The user's original folder, against which relative paths are resolved.
+        location: Where the base model was loaded from. Defaults to the value in the config.
+
+    Raises:
+        LoadsOtherModel: The base model has no location, because it was not loaded by ``from_pretrained``.
     """
     settings = json.loads(config.read_text("utf-8"))
     location = settings.get(BASE) if location is None else location

@@ -1,4 +1,7 @@
-"""Collects the results of `umbel.metrics` that are passed to Lightning's `log`, which keeps only their numbers."""
+"""Captures the `umbel.metrics` results that are passed to Lightning's `log`, which would reduce them to floats.
+
+Such a result (`Pooled`) also carries the counts and sums that are needed to compute the metric over all silos' data.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from umbel.sdk.pooled import Pooled
 
 
 class _RecordingLog:
-    """A replacement for one object's `log`."""
+    """Wraps one object's `log` method, and records the `Pooled` values passed to it."""
 
     def __init__(self, log: Any, captured: dict[str, list[float]]) -> None:
         self._log = log
@@ -22,13 +25,16 @@ class _RecordingLog:
         self._log(name, value, *args, **kwargs)
 
     def __reduce__(self) -> Any:
-        """Gives the original method to a module that is copied or saved during its validation."""
+        """Pickles as the original method, so that a module copied or saved during validation has no wrapper."""
         return self._log.__reduce__()
 
 
 @contextlib.contextmanager
 def capture_pooled_metrics(*owners: Any) -> Iterator[dict[str, list[float]]]:
-    """Yields a dict that collects the pooled metrics which these modules or callbacks log, by name."""
+    """Yields a dict that collects the pooled metrics which these modules or callbacks log, by name.
+
+    Each name has one list entry per call of `log`. The values of different batches are not combined.
+    """
     captured: dict[str, list[float]] = {}
     with contextlib.ExitStack() as restore:
         for owner in owners:

@@ -13,18 +13,22 @@ NEW_JOB = "start a new job from the last model with spec.model.initial"
 
 
 def check_compatible(job: FederatedJob, loaded: LoadedCheckpoint, *, continued: bool = False) -> None:
-    """Raises CheckpointError if a setting has changed on which the stored state depends.
+    """Checks that the job can continue from the checkpoint.
 
-    ``continued``: the checkpoint is that of the job which ``spec.continueFrom`` names.
+    Args:
+        continued: Whether the checkpoint belongs to the earlier job that ``spec.continueFrom`` names.
+
+    Raises:
+        CheckpointError: A setting on which the stored state depends has changed.
     """
     stored = loaded.state.get("settings", {})
     for path in changed_since(stored, job, continued=continued):
-        fault = f"has changed since the checkpoint of round {loaded.info.round}, which depends on it"
+        problem = f"has changed since the checkpoint of round {loaded.info.round}, which depends on it"
         before = stored.get(path)
         undo = "leave it out again" if before is None else f"set it back (it was {json.dumps(before)})"
-        raise CheckpointError("other_job", f"{path}: {fault}; {undo}, or {NEW_JOB}")
+        raise CheckpointError("other_job", f"{path}: {problem}; {undo}, or {NEW_JOB}")
     # Checkpoints of 0.2.0 and earlier have no settings, but their model shows which tensors the silos would send.
     for tensor in loaded.layout.tensors:
         if matches(tensor.name, job.spec.model.local_parameters):
-            fault = f"matches {tensor.name!r}, which the checkpoint's model shares, so the silos would still send it"
-            raise CheckpointError("other_job", f"spec.model.localParameters: {fault}; undo the change, or {NEW_JOB}")
+            problem = f"matches {tensor.name!r}, which the checkpoint's model shares, so the silos would still send it"
+            raise CheckpointError("other_job", f"spec.model.localParameters: {problem}; undo the change, or {NEW_JOB}")

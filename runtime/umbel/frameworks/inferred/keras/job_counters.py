@@ -1,6 +1,7 @@
-"""Lets a script's own callbacks of Keras see the optimizer's steps of the whole job.
+"""Makes ``optimizer.iterations`` count the steps of all rounds when a user's Keras callback reads it.
 
-The optimizer itself counts from zero in each round, because Adam corrects its new moments by that count.
+The optimizer itself counts from zero in each round, because Adam uses that count for the bias correction of its new
+moment estimates. The module also reports callbacks that depend on a value that is not carried over between rounds.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from umbel.frameworks.inferred.keras.keras_steps import ignoring_reads
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
-STEPS = "iterations"  # in the silo's state
+STEPS = "iterations"  # the key of the job's step count in the silo's state
 HOOKS = [f"on_{part}_{end}" for part in ("epoch", "batch", "train_batch") for end in ("begin", "end")]
 OWN_ITERATIONS = Remark(
     "own iterations",
@@ -36,7 +37,7 @@ TOTAL_EPOCHS = Remark(
 
 
 class FitParameters(dict[str, Any]):
-    """The ``params`` of a callback. They note whether the number of epochs was read."""
+    """A callback's ``params`` dict, which records whether the number of epochs was read."""
 
     epochs_read = False
 
@@ -50,11 +51,14 @@ class FitParameters(dict[str, Any]):
 
 
 class JobCounters:
-    """The counters that callbacks read in one round.
+    """Adds the steps of earlier rounds to the step count that callbacks read during one round.
 
     Args:
         optimizer: The optimizer that the factory has compiled, or None.
-        knows_round: Whether ``train`` receives the context, and so may already account for earlier rounds.
+        state: The silo's state, which carries the step count between rounds.
+        knows_round: Whether ``train`` receives the context, and so may already account for earlier rounds. If so,
+            the count is left unchanged, and reading it produces a remark.
+        kept: The callbacks that were created outside ``train``, whose attributes are carried over between rounds.
     """
 
     def __init__(
@@ -65,37 +69,40 @@ class JobCounters:
         self._state = state
         self._ctx = ctx
         self._knows_round = knows_round
-        self._earlier = int(state[STEPS]) - self._steps() if STEPS in state else 0
+        self._earlier_steps = int(state[STEPS]) - self._steps() if STEPS in state else 0
         self._in_hook = False
-        self._read = False
-        self._shown = False
+        self._iterations_read = False
+        self._had_callbacks = False
 
     @contextlib.contextmanager
     def shown_to(self, callbacks: list[Any]) -> Iterator[None]:
-        """Shows the whole job's counters to the script's own callbacks during one call of ``fit``."""
+        """Patches the user's callbacks for one call of ``fit``, so that their hooks see the job's step count."""
         callbacks = [callback for callback in callbacks if not is_progress_bar(callback)]
         with contextlib.ExitStack() as undo:
             for callback in callbacks:
+                # `begins_again` reports numeric attributes that restart in each round. A kept callback loses only
+                # those that `on_train_begin` resets; any other callback loses all that `fit` changes.
                 if callback in self._kept:
-                    _wrap(callback, "on_train_begin", functools.partial(self._begin, callback), undo)
+                    _wrap(callback, "on_train_begin", functools.partial(self._check_train_begin, callback), undo)
                 else:
                     undo.enter_context(begins_again(callback, self._ctx))
                 _wrap(callback, "set_params", lambda method, params: method(FitParameters(params)), undo)
+                # `ignoring_reads` keeps `keras_steps` from reporting a hook's reads as those of a restarted count.
                 for name in (name for name in HOOKS if overrides(callback, name)):
                     _wrap(callback, name, functools.partial(ignoring_reads, self._call_hook), undo)
             yield
         if any(getattr(getattr(callback, "params", None), "epochs_read", False) for callback in callbacks):
             call_of(self._ctx).report.add(TOTAL_EPOCHS)
-        if self._read and self._knows_round:
+        if self._iterations_read and self._knows_round:
             call_of(self._ctx).report.add(OWN_ITERATIONS)
-        self._shown |= bool(callbacks)
+        self._had_callbacks |= bool(callbacks)
 
     def store(self) -> None:
         """Stores the count at the round's end, so that it includes the steps that no callback has seen."""
-        if self._optimizer is not None and (self._shown or STEPS in self._state):
-            self._state[STEPS] = self._earlier + self._steps()
+        if self._optimizer is not None and (self._had_callbacks or STEPS in self._state):
+            self._state[STEPS] = self._earlier_steps + self._steps()
 
-    def _begin(self, callback: Any, hook: Callable[..., Any], *arguments: Any, **named: Any) -> None:
+    def _check_train_begin(self, callback: Any, hook: Callable[..., Any], *arguments: Any, **named: Any) -> None:
         with begins_again(callback, self._ctx):
             hook(*arguments, **named)
 
@@ -107,32 +114,33 @@ class JobCounters:
 
         That property is inherited, so it can be shadowed only on a class.
         """
-        if self._in_hook or not self._earlier:
+        if self._in_hook or not self._earlier_steps:
             return hook(*arguments, **named)
-        kind = keras.optimizers.Optimizer
+        optimizer_class = keras.optimizers.Optimizer
         self._in_hook = True
-        kind.iterations = property(functools.partial(self._iterations, kind.iterations.fget))
+        optimizer_class.iterations = property(functools.partial(self._iterations, optimizer_class.iterations.fget))
         try:
             return hook(*arguments, **named)
         finally:
             self._in_hook = False
-            del kind.iterations
+            del optimizer_class.iterations
 
     def _iterations(self, original: Callable[[Any], Any], optimizer: Any) -> Any:
-        own = original(optimizer)
-        self._read |= optimizer is self._optimizer
+        round_steps = original(optimizer)
+        self._iterations_read |= optimizer is self._optimizer
         if optimizer is not self._optimizer or self._knows_round:
-            return own
-        return keras.Variable(own + self._earlier, dtype="int", trainable=False, name="iteration")
+            return round_steps
+        return keras.Variable(round_steps + self._earlier_steps, dtype="int", trainable=False, name="iteration")
 
 
 def overrides(callback: Any, name: str) -> bool:
-    """Whether a callback has a method of its own under this name."""
+    """Returns whether a callback overrides this method of ``keras.callbacks.Callback``."""
     method = getattr(callback, name, None)
     return getattr(method, "__func__", method) is not vars(keras.callbacks.Callback)[name]
 
 
 def _wrap(callback: Any, name: str, wrapper: Callable[..., Any], undo: contextlib.ExitStack) -> None:
+    """Replaces a callback's method with ``wrapper(method, ...)`` until ``undo`` closes."""
     method = getattr(callback, name)
     if name in vars(callback):
         undo.callback(setattr, callback, name, method)

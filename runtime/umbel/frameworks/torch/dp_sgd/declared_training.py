@@ -1,4 +1,4 @@
-"""One round of DP-SGD in a loop of Umbel's own, for a client that declares the loss of one example."""
+"""Runs one round of DP-SGD for `federate_loss`, where the user supplies a per-example loss and Umbel the loop."""
 
 from __future__ import annotations
 
@@ -25,10 +25,15 @@ from umbel.sdk.reported_metrics import Remark
 
 
 class DeclaredTraining:
-    """The batches and steps of one round. In a job without DP-SGD they are the same, without clipping and noise.
+    """Samples the batches and takes the steps of one round. A job without DP-SGD omits only clipping and noise.
+
+    A unit is what differential privacy protects: one example, or all examples of one person.
 
     Args:
+        loader: The data loader of the training examples.
+        persons: Groups the examples by person, or None if each example is a unit.
         length: The round's (epochs, steps). A step count overrides the epochs.
+        loss: The user's per-example loss function.
     """
 
     def __init__(
@@ -42,6 +47,7 @@ class DeclaredTraining:
     ) -> None:
         dp_sgd = call_of(ctx).dp_sgd
         random_source = RandomSource.of(ctx, dp_sgd is not None and dp_sgd.secret)
+        # Extra room in a microbatch, so that a slightly larger Poisson batch needs no second pass.
         self._spare_units = SPARE_UNITS if random_source.secret else 0
         self.batches = UnitBatches(
             loader,
@@ -64,18 +70,26 @@ class DeclaredTraining:
         return compare_batch_and_example_losses(self._module, self._loss, self._loader, ctx)
 
     def report(self, round_: int) -> tuple[Remark, ...]:
-        """Returns remarks about the round's gradients. Without DP-SGD none is dropped, so none is reported as that."""
+        """Returns remarks about the round's gradients.
+
+        Without DP-SGD, non-finite gradients are not dropped, so the remark about dropped gradients is omitted.
+        """
         counts = self._gradients.counts
         return () if self.noise is None and counts.not_finite else counts.report(round_)
 
     def try_loss(self) -> None:
-        """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""
+        """Computes one gradient and discards it, to detect errors before the first round. Raises Unsupported."""
         with self._guarded():
             self._gradients.add(self.batches.first(), self._gradients.zeros())
 
     def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
-        """Leaves out the parameters that the round's optimizer does not train, since their gradients would use up the
-        clip. Raises Unsupported."""
+        """Freezes the parameters that the round's optimizer does not train.
+
+        Their gradients would otherwise count toward the clipping norm.
+
+        Raises:
+            Unsupported: A parameter was unfrozen after the setup, or the optimizer has no trainable parameter.
+        """
         for name, parameter in self._module.named_parameters():
             if parameter.requires_grad and parameter not in self._trainable:
                 raise refusals.refusal(refusals.THAWED, repr(name))
