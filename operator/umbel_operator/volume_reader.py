@@ -41,7 +41,7 @@ print(sum(name.isdigit() and int(name) not in (1, os.getpid()) for name in os.li
 """
 FIRST_COMMAND_SECONDS = 10.0  # a command that has made a pod has begun to read by then
 EARLY_START_SECONDS = 30.0
-LOOK_SECONDS = 0.15
+POLL_SECONDS = 0.15
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +244,7 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
                 if reason in PULL_ERRORS and not told:
                     click.echo(f"pod {name} cannot pull its image; waiting up to {START_SECONDS:.0f} s", err=True)
                     told = True
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
     except TimeoutError:
         remedy = "check that the volume is bound and available, and that a node has room"
         if reason in PULL_ERRORS:

@@ -67,7 +67,7 @@ class Study:
 @pytest.fixture
 def study(api: Api, author: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Study]:
     monkeypatch.setenv("KUBECONFIG", str(author))
-    monkeypatch.setattr(following, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(following, "POLL_SECONDS", 0.01)
     monkeypatch.chdir(tmp_path)
     yield Study(api, "edited-study", monkeypatch)  # the examples of the reference leave a job "study"
     api.kubectl("delete", "federatedjob", "edited-study", "--namespace=default", "--ignore-not-found")

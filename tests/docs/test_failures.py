@@ -129,7 +129,7 @@ TIMES = {
     ],
     "A silo's agent: The process or its node fails.": [
         s(silo_registry.SILENT_SECONDS),
-        s(silo_registry.SILENT_SECONDS + silo_registry.LOOK_SECONDS),
+        s(silo_registry.SILENT_SECONDS + silo_registry.POLL_SECONDS),
     ],
     "A silo's agent: The hub's API is out of reach.": [s(kube.kube.PAUSE_SECONDS[1])],
     "A silo's agent: The agent misses the event that a client is no longer wanted.": [s(agent.SWEEP_SECONDS)],

@@ -24,7 +24,7 @@ from .layout import Layout
 from .tools import ClusterError
 
 OWNER = "UMBEL_CLUSTER_OWNER"  # if this variable is set, a new cluster ends with the process whose number it has
-LOOK_SECONDS = 0.5  # between two looks at the owner
+POLL_SECONDS = 0.5  # how often the owner is checked
 
 
 def serve(own: Layout, answer: int) -> NoReturn:
@@ -106,7 +106,7 @@ def _until_end(first: int, owner: list[int]) -> None:
     if sys.platform != "linux":
         raise ClusterError("a Kubernetes node needs Linux")
     while not select.select(owner, [], [], 0)[0]:
-        received = signal.sigtimedwait(ENDING, LOOK_SECONDS)
+        received = signal.sigtimedwait(ENDING, POLL_SECONDS)
         if received is not None and received.si_signo != signal.SIGCHLD:
             break
         if os.waitpid(first, os.WNOHANG) != (0, 0):

@@ -11,7 +11,7 @@ from .ownership import NAMESPACES
 from .target import Kubernetes, Object
 
 PATIENCE = 600.0  # seconds for each step, which may include the pull of an image
-LOOK_SECONDS = 2.0  # each look starts kubectl
+POLL_SECONDS = 2.0  # each poll starts kubectl
 PODS_SECONDS = 10.0  # how often the pods are looked at
 PULL_SECONDS = 30.0  # how long pulls may fail, since a kubelet's next try often works
 
@@ -20,7 +20,7 @@ def wait(kube: Kubernetes, what: str, happened: Callable[[], bool]) -> None:
     """Raises ClusterError with ``what``, which completes the words "waiting for"."""
     began = looked = pulls_worked = time.monotonic()
     while not happened():
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
         now = time.monotonic()
         if now - looked < PODS_SECONDS:
             continue

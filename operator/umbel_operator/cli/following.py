@@ -13,11 +13,11 @@ from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.hub import reasons
 from umbel_operator.kube import FEDERATED_JOB, Object
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 # For the first minute the job is polled more often, because a second is a noticeable part of a short job.
 FAST_POLLS = 240
 FAST_POLL_SECONDS = 0.25
-LOOKS_PER_LEASE = 30  # the operator's Lease is read once in so many looks at the job
+POLLS_PER_LEASE = 30  # the operator's Lease is read once in this many polls of the job
 
 
 async def follow_job(retrier: OutageRetrier, job: Object, show: Callable[[Object], None]) -> Object:
@@ -30,12 +30,12 @@ async def follow_job(retrier: OutageRetrier, job: Object, show: Callable[[Object
     while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
         show(job)
         look = next(looks)
-        await asyncio.sleep(min(FAST_POLL_SECONDS, LOOK_SECONDS) if look < FAST_POLLS else LOOK_SECONDS)
+        await asyncio.sleep(min(FAST_POLL_SECONDS, POLL_SECONDS) if look < FAST_POLLS else POLL_SECONDS)
         latest = await retrier.call(lambda: kube.get(FEDERATED_JOB, meta["name"], meta["namespace"]))
         if latest is None or latest["metadata"]["uid"] != meta["uid"]:
             raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model list` shows the rest")
         job = latest
-        if look % LOOKS_PER_LEASE == 0:
+        if look % POLLS_PER_LEASE == 0:
             age = await describe_status_age(kube, job)
             if age and not was_outdated:
                 retrier.notify(age)

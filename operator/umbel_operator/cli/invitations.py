@@ -35,7 +35,7 @@ MANAGER = "umbel-silo-invite"
 TOKEN_BYTES = 16
 LIFE_SECONDS = 86_400.0
 PATIENCE = 30.0  # seconds; a hub that was just installed announces its join service within a few
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 # The API server remembers for 10 s that a token was valid. RBAC permissions go by the account's name, which stays the
 # same.
@@ -88,7 +88,7 @@ async def _published(kube: Kube, namespace: str) -> dict[str, str]:
         if not waits:
             click.echo(f"waiting up to {PATIENCE:.0f} s for the hub to say where silos join", err=True)
         waits = True
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     return dict(found["data"])
 
 

@@ -27,7 +27,7 @@ NAMESPACE = click.option(
     "-n", "--namespace", default="umbel-system", show_default=True, help="The hub operator's own namespace."
 )
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 
 
 @click.group("silo", short_help="Invite, list, suspend and remove silos.")
@@ -215,7 +215,7 @@ async def remove_silo(kube: Kube, name: str, patience: float) -> str:
     while left := await _remaining(kube, name):
         if time.monotonic() > end:
             return left
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     return ""
 
 

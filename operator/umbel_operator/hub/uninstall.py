@@ -32,7 +32,7 @@ from umbel_operator.kube import (
 )
 from umbel_operator.scaling import scale_down
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 # How long to wait for the operator's pod, whose grace is 30 s. The chart's hook lives 60 s longer than its timeout.
 STOP_SECONDS = 45.0
 SERVERS = f"{names.MANAGED_BY}=umbel,{names.JOB_UID}"  # the StatefulSets of all jobs
@@ -97,7 +97,7 @@ class Uninstall:
         while await self._kube.list(POD, self._namespace, selector=self._operator):
             if time.monotonic() > end:
                 raise TimeoutError("the operator's pod still runs; it would undo the next steps")
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         self._say("the operator has stopped" if found else "the operator's Deployment is gone already")
 
     async def _stop_servers(self) -> None:
@@ -155,7 +155,7 @@ class Uninstall:
             if time.monotonic() > self._deadline:
                 self._say(f"gave up waiting for {len(found)} {what}")
                 return
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
 
 async def place_fault(kube: Kube, namespace: str, deployment: str, operator_labels: Mapping[str, str]) -> str:

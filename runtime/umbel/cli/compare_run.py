@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
+from umbel.cli.simulate_run import interrupt_on_termination, simulate_visibly
 from umbel.common import exit_codes
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.compare_page import PAGE
@@ -61,7 +61,7 @@ def run_comparison(
             click.echo(f"{title}: {ended.outcome}{metrics}")
         return ended
 
-    stop_as_at_ctrl_c()
+    interrupt_on_termination()
     comparing = ComparisonRunner(jobs, goal, out, local=not machines.dask)
     return _finish(comparing, comparing.run(simulate))
 

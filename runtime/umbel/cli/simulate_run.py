@@ -87,7 +87,7 @@ def run_simulation(
         if dry_run:
             click.echo(render_plan(job, loaded))
             return exit_codes.DONE
-        stop_as_at_ctrl_c()
+        interrupt_on_termination()
         run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, paths, tables=settings)
         simulate_program(run, loaded, quiet=quiet)
         return print_result(run, loaded)
@@ -96,7 +96,7 @@ def run_simulation(
     if dry_run:
         click.echo(_render_settings(plan, {**read(job.resolve().parent), **given}))
         return exit_codes.DONE
-    stop_as_at_ctrl_c()
+    interrupt_on_termination()
     run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, {}, text=text)
     ended = simulate_visibly(run, plan, loaded.metadata.name, quiet, machines)
     _print_result(run, plan, ended)
@@ -110,7 +110,7 @@ def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
         raise CliError(f"{path}: the simulation of a program cannot be continued; start it again, or use `umbel run`")
     plan = plan_to_resume(run)
     check_plan(plan, local=not machines.dask)
-    stop_as_at_ctrl_c()
+    interrupt_on_termination()
     if not quiet:
         click.echo(f"Note: {NEW_PROCESS}")
     ended = simulate_visibly(run, plan, plan.job.metadata.name, quiet, machines)
@@ -149,7 +149,7 @@ def simulate_visibly(
             presenter.close()
 
 
-def stop_as_at_ctrl_c() -> None:
+def interrupt_on_termination() -> None:
     """Makes SIGTERM and SIGHUP act like Ctrl-C. If they are ignored, as by nohup, they stay ignored."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:

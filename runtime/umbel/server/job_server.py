@@ -58,7 +58,7 @@ from umbel.server.worker_thread import WorkerThread
 from umbel.sizing import machine
 from umbel.tensors import allocator, codecs
 
-LOOK_SECONDS = 0.05  # between two looks whether the silos have stored the final model
+POLL_SECONDS = 0.05  # how often to check whether the silos have stored the final model
 FLUSH_SECONDS = 60.0
 CLOSING_SECONDS = 8.0  # time to release closed rounds after a signal; `umbel run` waits 15 s, a pod 30 s
 
@@ -275,7 +275,7 @@ class JobServer:
                 await asyncio.wait_for(self._publication.ended_was_read.wait(), handover.ASK_SECONDS)
         waiting = partial(self._sessions.handover.is_waiting, engine.is_member, at_least)
         while time.monotonic() < limit and waiting():  # noqa: ASYNC110 - time alone changes the answer
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     async def _export(self) -> None:
         uri = self._publication.output_uri

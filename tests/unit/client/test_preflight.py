@@ -79,7 +79,7 @@ async def test_nothing_is_trained_while_the_silos_rules_forbid_it(tmp_path: Path
 
 
 async def test_no_task_begins_before_the_ledger_is_debited(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("umbel.client.privacy.protection.LOOK_SECONDS", 0.0)
+    monkeypatch.setattr("umbel.client.privacy.protection.POLL_SECONDS", 0.0)
     noise = {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}
     terms, file = JobTerms.of(play.job(privacy={"differentialPrivacy": noise})), tmp_path / "privacy.json"
     file.write_text(PrivacyFile(terms, undebited=True).text)

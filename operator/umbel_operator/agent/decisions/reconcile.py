@@ -36,7 +36,7 @@ from umbel_operator.agent.values import identity
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.managed_client import GOING_SECONDS, Diagnosis, ManagedClient, failed, not_ready
 from umbel_operator.agent.values.plan import ClientPlan, Clocks, Draft, Object
-from umbel_operator.agent.values.snapshot_state import LOOK_SECONDS, SnapshotState
+from umbel_operator.agent.values.snapshot_state import POLL_SECONDS, SnapshotState
 from umbel_operator.client_schema import EARLIER_DEADLINE, SNAPSHOT_RUNS
 from umbel_operator.conditions import Condition, merge, seconds
 
@@ -79,7 +79,7 @@ def reconcile(
     if not decision.allowed:
         return _plan_refusal(client, decision, managed, clocks)
     draft = Draft()
-    draft.look_again(decision.again)
+    draft.recheck_in(decision.again)
     managed.remove_earlier_jobs(draft)
     request = client.status.get("certificateRequest") or ""
     fault = None
@@ -104,7 +104,7 @@ def reconcile(
     failure = _failure_to_report(client, diagnosis, clocks.now, draft)
     if not has_place:
         ready = Condition(READY, "False", WAITING_FOR_TURN, "the silo runs as many clients as its policy allows")
-    draft.look_again(stage.again)
+    draft.recheck_in(stage.again)
     reason = EARLIER_DEADLINE if isinstance(decision, EarlierDeadline) else decision.reason
     status = _status_if_changed(
         client,
@@ -193,7 +193,7 @@ def _install_certificate(
 
     Returns None if it can be used, "" if the hub has not signed one yet, and otherwise what is wrong with it.
     """
-    draft.look_again(_seconds_until(identity.renew_at(client.certificate), now))
+    draft.recheck_in(_seconds_until(identity.renew_at(client.certificate), now))
     if not client.certificate:
         return ""
     fault = identity.fault(key, client.certificate, client.authorities, client.trust_domain, client.silo, now)
@@ -220,14 +220,14 @@ def _start_or_stop(
     if client.desired == "Finished":
         return Diagnosis(Condition(READY, "False", FINISHED, "the job has ended"))
     if without_snapshot is not None and stage.runs:
-        draft.look_again(without_snapshot.again)
+        draft.recheck_in(without_snapshot.again)
         return without_snapshot
     if not managed.runs:
         waiting = _waiting_condition(client, fault)
         if waiting:
             return Diagnosis(waiting)
     diagnosis = managed.diagnose(clocks)
-    draft.look_again(diagnosis.again)
+    draft.recheck_in(diagnosis.again)
     return diagnosis
 
 
@@ -236,14 +236,14 @@ def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
     if state is None or state.snapshot is not None:
         return None
     if state.fault is None:
-        return not_ready(TAKING_SNAPSHOT, SNAPSHOT_RUNS, LOOK_SECONDS)
+        return not_ready(TAKING_SNAPSHOT, SNAPSHOT_RUNS, POLL_SECONDS)
     if state.waits_for_node:
-        return not_ready("Unschedulable", "no node of the silo takes the pod for its snapshot yet", LOOK_SECONDS)
+        return not_ready("Unschedulable", "no node of the silo takes the pod for its snapshot yet", POLL_SECONDS)
     if state.fault.is_temporary:
         message = "the silo cannot query its database now, and keeps trying; the agent's log says why"
-        return not_ready(DATABASE_UNREACHABLE, message, LOOK_SECONDS)
+        return not_ready(DATABASE_UNREACHABLE, message, POLL_SECONDS)
     diagnosis = failed(SNAPSHOT_FAILED, "the silo cannot take a snapshot of its data; the agent's log says why", DATA)
-    return replace(diagnosis, again=LOOK_SECONDS) if state.is_running or state.retry_at else diagnosis
+    return replace(diagnosis, again=POLL_SECONDS) if state.is_running or state.retry_at else diagnosis
 
 
 def _last_reported_failure(client: FederatedClient) -> Failure | None:
@@ -266,7 +266,7 @@ def _failure_to_report(client: FederatedClient, diagnosis: Diagnosis, now: float
             seconds_left -= now - seconds(before.get("lastTransitionTime", ""))
     if failure.reason != MEMORY or seconds_left <= 0:
         return None
-    draft.look_again(seconds_left)
+    draft.recheck_in(seconds_left)
     return failure
 
 

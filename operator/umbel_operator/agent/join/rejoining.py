@@ -28,7 +28,7 @@ from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.managed_client import GOING_SECONDS
 from umbel_operator.joining import Bundle, BundleError, read_bundle
 
-LOOK_SECONDS = 10.0
+POLL_SECONDS = 10.0
 
 
 async def candidate(store: MembershipStore, bundle: Bundle) -> HubMembership:
@@ -60,7 +60,7 @@ class BundleFile:
         working = asyncio.ensure_future(work)
         try:
             while self.accepted is None:
-                await asyncio.wait([working], timeout=LOOK_SECONDS)
+                await asyncio.wait([working], timeout=POLL_SECONDS)
                 await self.look()
                 if working.done():
                     return working.result()

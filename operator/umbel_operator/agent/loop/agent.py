@@ -30,7 +30,7 @@ from umbel_operator.names import AGENT_MANAGER
 
 SWEEP_SECONDS = 300.0
 TRIAL_SWEEP_SECONDS = 60.0
-TOKEN_LOOK_SECONDS = 60.0
+TOKEN_POLL_SECONDS = 60.0
 RENEWAL_RETRY_SECONDS = 20.0  # so that silos are back soon after a hub, however long it was unreachable
 STUCK_SECONDS = 600.0
 
@@ -339,14 +339,14 @@ class Agent:
         lifetime = credentials.life(token)
         due = credentials.renew_at(token)
         if lifetime is None or due is None:
-            return TOKEN_LOOK_SECONDS
+            return TOKEN_POLL_SECONDS
         _, expires_at = lifetime
         self._context.metrics.token.set(expires_at)
         seconds_left = due - time.time()
         if seconds_left > 0:
-            return min(seconds_left, TOKEN_LOOK_SECONDS)
+            return min(seconds_left, TOKEN_POLL_SECONDS)
         await self._tokens.renew(self._context.hub, self._identity.namespace)
-        return TOKEN_LOOK_SECONDS
+        return TOKEN_POLL_SECONDS
 
 
 async def _keep_running(loop: Callable[[], Awaitable[None]]) -> None:

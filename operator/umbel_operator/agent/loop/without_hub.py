@@ -19,7 +19,7 @@ from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.request import ApprovalRequest, client_of
 
 UNANSWERED_SECONDS = 30.0  # the hub counts as unreachable after this time without an answer
-LOOK_SECONDS = 10.0
+POLL_SECONDS = 10.0
 
 
 async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
@@ -37,7 +37,7 @@ async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
                 elif name not in unchecked:
                     unchecked.add(name)
                     logs.warning("goes on; the policy is applied to it as soon as the hub answers", client=name)
-        await _wait(listed, LOOK_SECONDS)
+        await _wait(listed, POLL_SECONDS)
 
 
 async def _stop_if_refused(context: AgentContext, request: ApprovalRequest) -> None:

@@ -27,7 +27,7 @@ HELLO_SECONDS = 10.0
 DIAL_SECONDS = 10.0
 STALL_SECONDS = 60.0  # a connection ends if its receiver takes no data for this long
 LINGER_SECONDS = 10.0  # how long a connection stays open after one direction has ended
-LOOK_SECONDS = 5.0
+POLL_SECONDS = 5.0
 FRESH_SECONDS = 0.5
 
 Look = Callable[[], Awaitable[Routes]]
@@ -96,7 +96,7 @@ class OutletServer:
 
     async def _watch(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             await self.look()
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

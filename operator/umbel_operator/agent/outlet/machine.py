@@ -26,7 +26,7 @@ from umbel_operator.stopping import until_stopped
 from umbel_operator.tunnel import password_guard
 
 WANTED = "outlet.token"  # in the state directory: the token of the outlet that is to run
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ async def serve(start: OutletStart) -> None:
         stack.push_async_callback(outlet.close)
         await outlet.accept([socket.socket(fileno=number) for number in start.sockets])
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             if await asyncio.to_thread(is_over):
                 return
 

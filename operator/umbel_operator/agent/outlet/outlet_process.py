@@ -55,7 +55,7 @@ async def open_outlet(
 
     async def supervise() -> None:
         while True:
-            await asyncio.sleep(machine.LOOK_SECONDS)
+            await asyncio.sleep(machine.POLL_SECONDS)
             try:
                 on_address(await outlet.ensure_running())
             except OSError as error:

@@ -34,7 +34,7 @@ from umbel_operator.digest import digest
 from umbel_operator.kube.kubeconfig import AccessError
 
 UNREADABLE = "LedgerUnreadable"
-LOOK_SECONDS = 10.0  # a refused job starts this soon after the administrator has opened the ledger
+POLL_SECONDS = 10.0  # a refused job starts this soon after the administrator has opened the ledger
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +152,7 @@ async def grant(
             record.note(*of_ledgers(grants))
         refusal = claim.refusal(grants)
         if refusal is not None:
-            return Decision(refusal.reason, refusal.detail, LOOK_SECONDS), ""
+            return Decision(refusal.reason, refusal.detail, POLL_SECONDS), ""
         if not starts:
             return decision, ""
         return decision, await _make_privacy_file(store, claim, grants, managed)

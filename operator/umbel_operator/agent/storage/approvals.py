@@ -32,7 +32,7 @@ UNTIL_CHANGED = "until-changed.txt"
 RECEIPTS = "written.txt"
 APPROVED_IMAGES = "reviewed.json"
 OF_ADMINISTRATOR = (ANSWERS, SERIES, UNRECORDED, UNTIL_CHANGED)  # these are written even if the disk is full
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 ADMINISTRATOR = "umbel-administrator"
 
 
@@ -126,7 +126,7 @@ class FolderStore:
             if stamps != last_stamps:
                 last_stamps = stamps
                 yield
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     async def delete(self, unrecorded: str = "") -> None:
         with self._locked():

@@ -138,7 +138,7 @@ class ModelClaims:
                 return sum([into.write(block) async for block in blocks])
         finally:
             while await api.list(kube.POD, namespace, selector=f"{TRIAL}={policy}"):  # noqa: ASYNC110
-                await asyncio.sleep(volume_reader.LOOK_SECONDS)
+                await asyncio.sleep(volume_reader.POLL_SECONDS)
             await api.delete(kube.NETWORK_POLICY, policy, namespace)
 
     async def remove(self) -> bool:

@@ -19,7 +19,7 @@ from umbel_operator.agent.confinement.in_pod import probe_waiting, probe_warning
 from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.settings.site_datasets import STATE
 from umbel_operator.agent.storage.reading_pods import no_connections
-from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
+from umbel_operator.agent.trials.trial import POLL_SECONDS, Trial
 from umbel_operator.agent.values.federatedclient import CLIENT, SILO, TRIAL, ServerAddress
 
 CONTAINER = "client"
@@ -52,7 +52,7 @@ async def run_in_pod(trial: Trial, api: kube.Kube, namespace: str) -> int:
     finally:
         await api.delete(kube.POD, name, namespace, grace_seconds=1)
         while await api.get(kube.POD, name, namespace) is not None:  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         await api.delete(kube.NETWORK_POLICY, name, namespace)
 
 
@@ -107,7 +107,7 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
             if last_notice != error.reason:
                 trial.tell(f"the trial goes on, but the silo's API server does not answer: {error}")
                 last_notice = error.reason
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             continue
         if "terminated" in state:
             return int(state["terminated"]["exitCode"])
@@ -118,7 +118,7 @@ async def _follow(trial: Trial, api: kube.Kube, namespace: str) -> int:
         if waiting and waiting != last_notice:
             trial.tell(f"the trial's pod waits: {waiting}")
             last_notice = waiting
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 async def _show_new_lines(trial: Trial, api: kube.Kube, namespace: str, before: list[bytes]) -> list[bytes]:

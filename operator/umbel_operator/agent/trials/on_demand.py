@@ -36,7 +36,7 @@ from umbel_operator.agent.values.snapshot_messages import (
 from umbel_operator.agent.values.snapshot_state import SNAPSHOT_OF, database_of, request_for, with_snapshot
 
 CHECKED_ROWS = 10
-LOOK_SECONDS = 0.25
+POLL_SECONDS = 0.25
 POD_START_SECONDS = 180  # how long a check waits for its pod to start
 
 Namespace = tuple[kube.Kube, str]
@@ -144,7 +144,7 @@ async def _query_on_disk(folder: Path, dataset: str, request: SnapshotRequest) -
     try:
         on_disk.start_snapshot(folder, dataset, request)
         while (state := on_disk.observe_snapshot(folder)) and state.is_running:  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         yield state.outcome if state and state.outcome else INTERRUPTED
     finally:
         on_disk.remove_snapshot(folder)
@@ -191,5 +191,5 @@ async def _wait_for_pod(api: kube.Kube, pod: kube.Object, start_seconds: float, 
         if obstacle is not None and obstacle != last_obstacle:
             tell(obstacle.message)
             last_obstacle = obstacle
-        await asyncio.sleep(4 * LOOK_SECONDS)
+        await asyncio.sleep(4 * POLL_SECONDS)
     return INTERRUPTED

@@ -21,7 +21,7 @@ from umbel_operator.agent.storage.directory import STATE, TMP, write
 from umbel_operator.agent.trials.trial import Trial
 
 STOP_SECONDS = 5.0  # from TERM to KILL
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 
 
 async def run_in_container(trial: Trial, folder: Path) -> int:
@@ -81,7 +81,7 @@ async def _run(trial: Trial, command: Sequence[str], environment: Mapping[str, s
     async def until_ended() -> int:
         # `wait` would also wait for the pipe, which a leftover worker of the job's code may hold.
         while child.returncode is None:  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         return child.returncode
 
     copying = asyncio.create_task(copy_output())

@@ -15,7 +15,7 @@ from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob, BatchSc
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, job_status
 from umbel_operator.agent.confinement.probe_result import collect_from_slurm
 from umbel_operator.agent.storage.directory import LOG, STATE, TOKEN, write
-from umbel_operator.agent.trials.trial import LOOK_SECONDS, Trial
+from umbel_operator.agent.trials.trial import POLL_SECONDS, Trial
 from umbel_operator.agent.values.federatedclient import ServerAddress
 
 QUEUE_SECONDS = 5.0  # between two calls of squeue, unless the site allows more
@@ -57,7 +57,7 @@ async def _follow(trial: Trial, log: Path, scheduler: BatchScheduler, name: str,
     last_poll = 0.0
     code: int | None = None
     while code is None:
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
         if time.monotonic() - last_poll >= poll_seconds:
             last_poll = time.monotonic()
             code = await _exit_code(trial, scheduler, name)
@@ -99,7 +99,7 @@ async def _cancel(scheduler: BatchScheduler, name: str) -> None:
         if not is_cancelled:
             await scheduler.cancel(job.id)
             is_cancelled = True
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 async def _find_job(scheduler: BatchScheduler, name: str) -> BatchJob | None:

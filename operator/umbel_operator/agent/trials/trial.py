@@ -15,7 +15,7 @@ from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.values.federatedclient import FederatedClient
 
-LOOK_SECONDS = 1.0  # the polling interval
+POLL_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,4 +54,4 @@ class Trial:
             if not notified:
                 self.tell(f"waiting for its turn, since policy.maxClients is {limit}")
                 notified = True
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)

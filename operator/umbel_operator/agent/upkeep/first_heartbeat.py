@@ -20,7 +20,7 @@ from umbel_operator.kube.kubeconfig import AccessError
 from umbel_operator.tunnel import password_guard, protocol
 
 WAIT_SECONDS = 120.0
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 
 async def await_first_heartbeat(
@@ -47,7 +47,7 @@ async def await_first_heartbeat(
             is_from_here = holder.rpartition("-")[0] == socket.gethostname()
             if is_from_here and datetime.datetime.fromisoformat(renewed).timestamp() >= since:
                 return ""
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     return f"the hub has not heard the agent within {WAIT_SECONDS:.0f} s{cause}"
 
 

@@ -20,7 +20,7 @@ CRON_LOCK = "cron.lock"  # there too; the line in the crontab names it
 LOG_FILE = "agent.log"
 CRON_DAEMONS = ("cron", "crond")
 STOP_SECONDS = 120.0  # systemd kills a service after 90 s
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 
 
 class ServiceError(UmbelError):
@@ -176,7 +176,7 @@ class CronManager:
                 if process.pid not in signaled and any(process.parent == holder.pid for holder in holders):
                     process_table.send_signal(process, signal.SIGTERM)
                     signaled.add(process.pid)
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
     def remove_line(self) -> bool:
         """Takes the agent's line out of the crontab. Returns whether there was one."""

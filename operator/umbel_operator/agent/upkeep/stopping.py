@@ -29,7 +29,7 @@ from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.federatedclient import CLIENT, JOB_UID, SILO
 from umbel_operator.agent.values.request import ApprovalRequest
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 SLURM_SECONDS = 2.5  # looks that are closer together would repeat a signal more often
 SPARE_SECONDS = 120.0  # for the agent to notice, and for the backend to kill what is left
 
@@ -61,7 +61,7 @@ async def stop_local_clients(state_dir: Path, site: SiteFile, names: Collection[
             return [f"{_describe(folder, site)}, {remedy}" for folder in running]
         if not running or time.monotonic() >= deadline:
             return [_describe(folder, site) for folder in running]
-        await asyncio.sleep(SLURM_SECONDS if site.slurm else LOOK_SECONDS)
+        await asyncio.sleep(SLURM_SECONDS if site.slurm else POLL_SECONDS)
 
 
 async def stop_pods(storage: NamespaceStorage, requests: Collection[ApprovalRequest], deadline: float) -> list[str]:
@@ -93,7 +93,7 @@ async def stop_pods(storage: NamespaceStorage, requests: Collection[ApprovalRequ
                 await _delete_if_allowed(api, namespace, deployment)
             if time.monotonic() >= deadline:
                 return [f"{obj['kind']} {namespace}/{obj['metadata']['name']}" for obj in (*deployments, *pods)]
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             pods = await list_own(kube.POD)
     finally:
         watching.cancel()

@@ -42,7 +42,7 @@ from umbel_operator.agent.values.unrecorded import SiloDecision, decisions_text
 from umbel_operator.helm_release import reason_to_stay
 from umbel_operator.scaling import scale_down
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 UNINSTALLED = "the agent was uninstalled"
 
 
@@ -169,7 +169,7 @@ async def stop_agent(silo: kube.Kube, namespace: str, deployment: str, pods: str
     while await silo.list(kube.POD, namespace, selector=pods):
         if time.monotonic() > end:
             raise TimeoutError(f"the agent's pod ({pods}) is still there; it would start its clients again")
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 async def record_decisions(storage: SiloStorage) -> list[SiloDecision]:
@@ -209,7 +209,7 @@ async def remove_clients(storage: NamespaceStorage, end: float, say: Callable[[s
             await _remove_once(backend, remaining, site, record)  # a client's NetworkPolicy can go only after its pod
             if time.monotonic() > end:
                 break
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
@@ -229,7 +229,7 @@ async def remove_local_clients(storage: FolderStorage, site: SiteFile, end: floa
         if time.monotonic() > end:
             raise TimeoutError(f"gave up waiting for {', '.join(sorted(remaining))}; run this command again")
         await _remove_once(backend, remaining, site, record)
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     outlet_process.dismiss(directory)
     remove_abandoned(directory.path)
     await _record_gone(initial, record, say)

@@ -42,6 +42,6 @@ class Draft:
     actions: list[object] = field(default_factory=list)
     again: float | None = None
 
-    def look_again(self, seconds: float | None) -> None:
+    def recheck_in(self, seconds: float | None) -> None:
         if seconds is not None:
             self.again = seconds if self.again is None else min(self.again, seconds)

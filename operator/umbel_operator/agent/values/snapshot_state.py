@@ -15,7 +15,7 @@ SNAPSHOT_OF = "umbel.dev/snapshot-of"  # a label of a snapshot's objects, with t
 SNAPSHOT_FOR = "umbel.dev/snapshot-for"  # and one with the job's
 OUTCOME = "umbel.dev/outcome"  # an annotation of its claim
 OUTCOME_DETAILS = "umbel.dev/outcome-details"  # and one with what Umbel 0.7.0 does not know of it
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 AGENT_RUN = secrets.token_hex(4)  # tells this process's attempts from those of an earlier agent
 
 

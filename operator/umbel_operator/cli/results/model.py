@@ -33,7 +33,7 @@ from umbel_operator.cli.results.pruning import PlannedVolume, PruneScope, has_en
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
-from umbel_operator.volume_reader import LOOK_SECONDS
+from umbel_operator.volume_reader import POLL_SECONDS
 
 T = TypeVar("T")
 REMOVE_SECONDS = 5.0
@@ -283,7 +283,7 @@ async def readable(
         if waited >= USUAL_RELEASE_SECONDS and not has_told:
             click.echo(f"{job}: has ended; waiting until its server has told the silos", err=True)
             has_told = True
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
         found = await volume_of(kube, namespace, job, found.uid)
     if not pod_labels:
         return found
@@ -446,7 +446,7 @@ async def _remove(kube: Kube, volume: volumes.ModelVolume) -> str:
     while await kube.get(PVC, volume.name, volume.namespace) is not None:
         if time.monotonic() >= end:
             return "is removed as soon as no pod has it mounted" + (f"; now: {', '.join(holders)}" if holders else "")
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     return "removed"
 
 

@@ -21,7 +21,7 @@ OWNER = "umbel-entrance"  # the chart's Service, with which Kubernetes deletes t
 CERT_MANAGER = "cert-manager.io/certificate-name"  # an annotation of each Secret that it has issued
 NOT_OURS = "something else manages the entrance's Secret, so the operator does not renew it"
 AGAIN_SECONDS = 5.0
-LOOK_SECONDS = 600.0
+POLL_SECONDS = 600.0
 
 
 async def keep(kube: Kube, settings: HubSettings, ca: HubCA) -> None:
@@ -37,7 +37,7 @@ async def keep(kube: Kube, settings: HubSettings, ca: HubCA) -> None:
             except (ApiError, AccessError) as error:
                 logs.warning("the entrance's certificate was not stored", error=str(error))
                 left = AGAIN_SECONDS
-            await ca.changed(version, min(left, LOOK_SECONDS))
+            await ca.changed(version, min(left, POLL_SECONDS))
 
 
 async def store(kube: Kube, namespace: str, certificate: bytes, key: bytes) -> bool:

@@ -16,7 +16,7 @@ URL = "url"
 TRUST_DOMAIN = "trustDomain"
 AUTHORITIES = "authorities"
 AGAIN_SECONDS = 5.0
-LOOK_SECONDS = 600.0
+POLL_SECONDS = 600.0
 
 
 async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, ca: HubCA) -> None:
@@ -25,7 +25,7 @@ async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, ca: Hub
         version = ca.version
         try:
             await kube.apply(config_map(settings, joining, ca.bundle), manager=names.HUB_MANAGER)
-            wait = LOOK_SECONDS
+            wait = POLL_SECONDS
         except (ApiError, AccessError) as error:
             logs.warning("the address of the join service was not published", error=str(error))
             wait = AGAIN_SECONDS

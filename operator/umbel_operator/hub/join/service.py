@@ -31,7 +31,7 @@ from umbel_operator.kube.kubeconfig import AccessError
 
 BODY_BYTES = 16 << 10
 BODY_SECONDS = 10.0
-LOOK_SECONDS = 30.0
+POLL_SECONDS = 30.0
 JOINED = "Joined"
 RENEWED = "Renewed"
 OUTCOMES = (
@@ -82,7 +82,7 @@ class JoinService:
                     await older[0].stop()
                 older = fresh, accepting
                 while time.time() < until and self._ca.version == version:
-                    await self._ca.changed(version, min(LOOK_SECONDS, max(0.0, until - time.time())))
+                    await self._ca.changed(version, min(POLL_SECONDS, max(0.0, until - time.time())))
         finally:
             await runner.cleanup()
             listening.close()

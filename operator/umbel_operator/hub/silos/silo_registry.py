@@ -19,7 +19,7 @@ from umbel_operator.hub.planning import agent_reports as reports
 from umbel_operator.kube import LEASE, SILO, ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError
 
-LOOK_SECONDS = 5.0  # how often the Leases are checked for expiry
+POLL_SECONDS = 5.0  # how often the Leases are checked for expiry
 PAUSE_SECONDS = 1.0  # the least time between two looks at all silos, because a thousand agents renew their Leases
 SILENT_SECONDS = 40.0  # must equal the duration of the agent's Lease
 HEARTBEAT_SHOWN_SECONDS = 300.0  # the least time between two writes of a Silo's lastHeartbeatTime
@@ -119,7 +119,7 @@ class SiloRegistry:
                     await self._write(name, after)
             await asyncio.sleep(PAUSE_SECONDS)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_SECONDS):
+                async with asyncio.timeout(POLL_SECONDS):
                     await self._changed.wait()
             self._changed.clear()
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 log = logging.getLogger("umbel.client")
 
-LOOK_SECONDS = 5.0
+POLL_SECONDS = 5.0
 
 
 def holds(file: Path, token: str) -> bool:
@@ -26,7 +26,7 @@ def holds(file: Path, token: str) -> bool:
         return True
 
 
-async def until_taken_over(file: Path, token: str, every: float = LOOK_SECONDS) -> None:
+async def until_taken_over(file: Path, token: str, every: float = POLL_SECONDS) -> None:
     """Returns when the file no longer holds the token."""
     while await asyncio.to_thread(holds, file, token):  # noqa: ASYNC110 - another machine writes it
         await asyncio.sleep(every)

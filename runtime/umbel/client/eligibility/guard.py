@@ -12,7 +12,7 @@ from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
 
-LOOK_SECONDS = 5.0
+POLL_SECONDS = 5.0
 
 
 class EligibilityGuard:
@@ -22,7 +22,7 @@ class EligibilityGuard:
     stops being eligible during a training sends its finished steps, if the job takes partial updates.
     """
 
-    def __init__(self, look: Callable[[], str | None], *, partial: bool, every: float = LOOK_SECONDS) -> None:
+    def __init__(self, look: Callable[[], str | None], *, partial: bool, every: float = POLL_SECONDS) -> None:
         self._look = look
         self._partial = partial
         self._every = every

@@ -45,7 +45,7 @@ from umbel.wire.evaluations import metrics_of
 
 log = logging.getLogger("umbel.client")
 
-LOOK_SECONDS = 1.0  # how often to look whether the agent has charged the job to the privacy ledger
+POLL_SECONDS = 1.0  # how often to check whether the agent has charged the job to the privacy ledger
 
 
 class Protection:
@@ -147,7 +147,7 @@ class Protection:
                 if replace(current, endorsement=debited.endorsement) == debited:  # the endorsement may differ too
                     self._approved = debited
                     return
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     def outdated(self, welcome: pb.Welcome) -> str:
         """Returns why this silo does not accept the server's secure aggregation; empty if it does."""

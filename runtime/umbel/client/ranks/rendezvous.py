@@ -26,7 +26,7 @@ from umbel.wire.credentials import Credentials
 
 MEETING_SECONDS = 300.0  # until all ranks are connected; a shared file system may take a minute to show a file
 CONNECT_SECONDS = 10.0
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 # Below the range of ephemeral ports.
 FIRST_PORT = 20000
 LAST_PORT = 32000
@@ -164,7 +164,7 @@ async def find(path: Path) -> Addresses:
                 addresses = Addresses.read(path)
                 if addresses is not None:
                     return addresses
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
     raise ChannelError(f"rank 0 has not left its address in {path}; do all nodes see that folder?")
 
 

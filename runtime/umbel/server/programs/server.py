@@ -37,7 +37,7 @@ from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
 
 TICK_SECONDS = 0.25
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 PUBLISH_SECONDS = 10.0
 
 
@@ -179,6 +179,6 @@ class ProgramServer:
                 await asyncio.wait_for(self._publication.ended_was_read.wait(), handover.ASK_SECONDS)
         waiting = self._sessions.handover.is_waiting
         while waiting(engine.is_member, len(engine.silos)):  # noqa: ASYNC110 - time alone changes the answer
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         with contextlib.suppress(asyncio.CancelledError):  # nothing is left undone, so a signal keeps the outcome
             await control.stay()

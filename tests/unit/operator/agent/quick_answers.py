@@ -15,5 +15,5 @@ ALLOWED, PENDING = "PolicyAllows", "ApprovalPending"
 @pytest.fixture(autouse=True)
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SETTLE_SECONDS", 0.0)
-    monkeypatch.setattr(store, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(store, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(audit_record, "BackendError", Impatient)

@@ -23,7 +23,7 @@ ALLOWED, EARLIER, OUTDATED = "PolicyAllows", "EarlierDeadline", "ApprovalOutdate
 @pytest.fixture(autouse=True)
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SETTLE_SECONDS", 0.0)
-    monkeypatch.setattr(store, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(store, "POLL_SECONDS", 0.01)
 
 
 async def approve_a_week(silo: AskingSilo, *options: str) -> None:

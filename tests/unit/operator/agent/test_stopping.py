@@ -218,7 +218,7 @@ def test_deny_in_a_cluster(
     cluster.may_list = may_list
     cluster.pods_stop = pods_stop
     monkeypatch.setattr(AgentState, "connect", lambda _: cluster)
-    monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(stopping, "POLL_SECONDS", 0)
     state = AgentState(site_file(), "kubernetes", None, None, HERE)
     assert confirm_stop([replace(REQUEST, name="digits-1", uid="u")], state, None if pods_stop else 0) == code
     error = capsys.readouterr().err
@@ -233,7 +233,7 @@ def test_deny_in_a_cluster_spares_the_silos_other_jobs(monkeypatch: pytest.Monke
     cluster.put("Deployment", "wards-1", HERE, labels=labels)
     cluster.put("Pod", "wards-1-pod", HERE, labels=labels)
     monkeypatch.setattr(AgentState, "connect", lambda _: cluster)
-    monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(stopping, "POLL_SECONDS", 0)
     state = AgentState(site_file(), "kubernetes", None, None, HERE)
     assert confirm_stop([replace(REQUEST, name="digits-1", uid="u")], state, None) == 0
     assert cluster.of_client("digits-1") == ["PersistentVolumeClaim"]
@@ -241,7 +241,7 @@ def test_deny_in_a_cluster_spares_the_silos_other_jobs(monkeypatch: pytest.Monke
 
 
 async def test_deny_in_a_cluster_records_the_rounds_that_were_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stopping, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(stopping, "POLL_SECONDS", 0)
     storage = NamespaceStorage(SiloCluster(), HERE, site_file())  # type: ignore[arg-type]
     assert not await stopping.stop_pods(storage, [replace(REQUEST, name="digits-1", uid="u")], math.inf)
     recorded = chain.read(await storage.record.parts()).entries

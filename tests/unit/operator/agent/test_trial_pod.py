@@ -65,7 +65,7 @@ class PodWithLog:
 async def test_each_line_is_shown_once_in_any_time_zone_and_after_a_lost_answer(
     zone: str, unanswered: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(in_pod, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(in_pod, "POLL_SECONDS", 0)
     shown: list[bytes] = []
     trial = Trial(client(), site_file(), TrialRequest({}, "hospital-a", train=True), shown.append, print)
     assert await in_pod._follow(trial, cast(kube.Kube, PodWithLog(zone, unanswered)), "umbel") == 0

@@ -28,7 +28,7 @@ MANUAL = {**UNASKED, "approval": "Manual", "images": ["registry.example.org/acme
 @pytest.fixture(autouse=True)
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(without_hub, "UNANSWERED_SECONDS", 0.0)
-    monkeypatch.setattr(without_hub, "LOOK_SECONDS", 0.005)
+    monkeypatch.setattr(without_hub, "POLL_SECONDS", 0.005)
 
 
 async def running(tmp_path: Path, **policy: Any) -> tuple[World, FolderStore]:

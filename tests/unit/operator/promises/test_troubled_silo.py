@@ -16,7 +16,7 @@ from .playing import NAME, play, until
 from .stories import EXAMPLES, SILOS, Story
 
 SUBMIT = "submit"
-NOTICED_SECONDS = int(silo_registry.SILENT_SECONDS + silo_registry.LOOK_SECONDS) + 5
+NOTICED_SECONDS = int(silo_registry.SILENT_SECONDS + silo_registry.POLL_SECONDS) + 5
 CHANGES_OF_THE_SILO = {"suspended": {"suspend": True}, "not admitted": {"allowedNamespaces": ["another"]}}
 TROUBLES = ("namespace goes", "quota", "speechless", "babbling", "newer", "removed", *CHANGES_OF_THE_SILO)
 

@@ -48,7 +48,7 @@ from umbel_operator.agent.storage.pulled_images import PulledImage
 SOCKET = "container.sock"
 SOCKET_INSIDE = "/run/umbel/runner.sock"
 HOSTS = "/etc/hosts"
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 SLOW_SECONDS = 10.0  # a start that takes longer is explained
 PREPARE_SECONDS = 3600.0  # for an engine that copies or unpacks a large image
 PROBE_SECONDS = probe.SECONDS + 5.0
@@ -171,7 +171,7 @@ class Runner:
             return
         _tell(f"fetching the image {image}; the first time, a large one takes minutes")
         with self._running(pull, is_quiet=True) as child:
-            while not child.has_ended(LOOK_SECONDS):
+            while not child.has_ended(POLL_SECONDS):
                 self._raise_if_stopped()
         self._raise_if_stopped()
         if child.process.returncode:
@@ -346,7 +346,7 @@ def _listening(folder: Path) -> Iterator[socket.socket]:
         try:
             (folder / SOCKET).chmod(0o666)  # on the machine, the folder around it keeps others out
             server.listen()
-            server.settimeout(LOOK_SECONDS)
+            server.settimeout(POLL_SECONDS)
             yield server
         finally:
             (folder / SOCKET).unlink(missing_ok=True)

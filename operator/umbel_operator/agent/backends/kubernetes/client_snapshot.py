@@ -78,20 +78,20 @@ class ClientSnapshot:
             draft.actions.append(ApplyObject(wanted.network_policy()))
             request = snapshot_state.request_for(wanted.site.datasets[wanted.dataset], self.state.fault)
             draft.actions.append(CreatePod(wanted.pod(self._image, request)))
-            draft.look_again(snapshot_state.LOOK_SECONDS)
+            draft.recheck_in(snapshot_state.POLL_SECONDS)
 
     def _follow_pod(self, pod: Object, now: float, draft: Draft) -> None:
         attempt = snapshot_pod.observe_pod(pod, self._wanted.dataset)
         if attempt.fault is not None and attempt.agent_run != snapshot_state.AGENT_RUN:
             # The site file may have changed since, and with it the claim's size. So all begins anew.
             draft.actions += [_delete(obj) for obj in self._own.values()]
-            draft.look_again(GOING_SECONDS)
+            draft.recheck_in(GOING_SECONDS)
         elif attempt.is_running:
-            draft.look_again(snapshot_state.LOOK_SECONDS)
+            draft.recheck_in(snapshot_state.POLL_SECONDS)
         elif attempt.outcome is not None and attempt.outcome != self._noted:
             outcome, details = snapshot_messages.split_outcome(attempt.outcome)
             draft.actions.append(SetAnnotations(CLAIM, self.name, {OUTCOME: outcome, OUTCOME_DETAILS: details}))
-            draft.look_again(0.0)
+            draft.recheck_in(0.0)
         elif attempt.is_due(now):
             remove_snapshots([pod], draft)
 
@@ -102,7 +102,7 @@ def remove_snapshots(objects: Iterable[Object], draft: Draft) -> None:
     pods = [obj for obj in claims_last if obj["kind"] == "Pod"]
     draft.actions += [_delete(obj) for obj in pods or claims_last if not _is_going(obj)]
     if claims_last:
-        draft.look_again(GOING_SECONDS)
+        draft.recheck_in(GOING_SECONDS)
 
 
 def _noted_outcome(claim: Object) -> snapshot_messages.Outcome | None:

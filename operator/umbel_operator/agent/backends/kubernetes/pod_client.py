@@ -188,11 +188,11 @@ class PodClient:
 
     def make_key(self, draft: Draft) -> None:
         if _is_terminating(self._objects.secrets):
-            draft.look_again(GOING_SECONDS)
+            draft.recheck_in(GOING_SECONDS)
             return
         draft.actions += [_delete("Secret", secret) for secret in self._objects.secrets]
         draft.actions.append(CreateKeySecret(manifests.key_secret(self._client, self._namespace)))
-        draft.look_again(0.0)
+        draft.recheck_in(0.0)
 
     def make_state(self, draft: Draft) -> None:
         self._ensure_volume(draft)
@@ -215,9 +215,9 @@ class PodClient:
         if server is not None and objects.outlet is not None:
             server = through_outlet(server, objects.outlet.address)
         if _is_terminating(objects.deployments):
-            draft.look_again(GOING_SECONDS)
+            draft.recheck_in(GOING_SECONDS)
         elif self._lacks_outlet and wanted:
-            draft.look_again(OUTLET_SECONDS)
+            draft.recheck_in(OUTLET_SECONDS)
         elif server is not None and (existing or wanted):
             if wanted:
                 self._ensure_volume(draft)

@@ -29,7 +29,7 @@ from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.managed_client import Diagnosis, gave_up
 from umbel_operator.agent.values.plan import Clocks, Draft
 from umbel_operator.agent.values.snapshot_state import (
-    LOOK_SECONDS,
+    POLL_SECONDS,
     SnapshotState,
     database_of,
     request_for,
@@ -167,7 +167,7 @@ class FolderClient(ABC):
             dataset = self._site.datasets[state.dataset]
             request = request_for(dataset, earlier if state.agent_run == snapshot_state.AGENT_RUN else None)
             draft.actions.append(StartSnapshot(own.folder, state.dataset, request, earlier))
-            draft.look_again(LOOK_SECONDS)
+            draft.recheck_in(POLL_SECONDS)
 
     def remove_snapshots(self, draft: Draft) -> None:
         for content in self._folders:
@@ -177,7 +177,7 @@ class FolderClient(ABC):
     def make_key(self, draft: Draft) -> None:
         assert self._home is not None
         draft.actions.append(MakeKey(self._home, Owner.of(self._client)))
-        draft.look_again(0.0)
+        draft.recheck_in(0.0)
 
     def make_state(self, draft: Draft) -> None:
         assert self._own_folder is not None, "it has a key"

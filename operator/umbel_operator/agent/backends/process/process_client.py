@@ -37,7 +37,7 @@ IMAGE_PULL = "ImagePullBackOff"
 UNSCHEDULABLE = "Unschedulable"
 SHELL_EXITS = (126, 127)  # the shell's exit codes if the program is missing or cannot be run
 SETTLED_SECONDS = 10.0  # a restarted client counts as running once it has been alive this long
-STOP_LOOK_SECONDS = 0.5
+STOP_POLL_SECONDS = 0.5
 CONTAINER_FAULTS = {  # by the runner's exit code
     spec.NOT_PULLED: (IMAGE_PULL, "the silo cannot pull the image; check that it is pushed, and the silo's login"),
     spec.NOT_STARTED: (NOT_STARTED, "the silo cannot start or confine the container; its log in the silo says why"),
@@ -135,11 +135,11 @@ class ProcessClient(FolderClient):
             return
         if state.alive:  # processes that the client has left behind
             draft.actions.append(SignalProcess(own.folder, start.token, signal.SIGKILL))
-            draft.look_again(STOP_LOOK_SECONDS)
+            draft.recheck_in(STOP_POLL_SECONDS)
             return
         due = self._next_start(start, state)
         if due.at > self._now:
-            draft.look_again(due.at - self._now)
+            draft.recheck_in(due.at - self._now)
             return
         number = start.number + 1
         code = state.exit.code if state.exit else None
@@ -167,8 +167,8 @@ class ProcessClient(FolderClient):
             if not start.failures or start.last is None or is_settled:
                 return without_gpu() if own.gpu_missing else ready(RUNNING, "the client runs")
             # It has failed before, and may fail again at once. So that failure is still what the hub is told.
-            look_again_seconds = max(1.0 if state.starting else 0.5, SETTLED_SECONDS - age_seconds)
-            return replace(self._diagnose_exit(start.last), again=look_again_seconds)
+            recheck_seconds = max(1.0 if state.starting else 0.5, SETTLED_SECONDS - age_seconds)
+            return replace(self._diagnose_exit(start.last), again=recheck_seconds)
         return self._diagnose_exit(state.exit.code if state.exit else None)
 
     def _diagnose_exit(self, code: int | None) -> Diagnosis:
@@ -195,7 +195,7 @@ class ProcessClient(FolderClient):
             draft.actions.append(SignalProcess(content.folder, start.token, signal.SIGTERM))
         elif not self._now - start.stopping < grace:
             draft.actions.append(SignalProcess(content.folder, start.token, signal.SIGKILL))
-        draft.look_again(STOP_LOOK_SECONDS)
+        draft.recheck_in(STOP_POLL_SECONDS)
         return False
 
     def _next_start(self, start: ClientStart, state: ProcessState) -> restarts.Restart:
@@ -217,7 +217,7 @@ class ProcessClient(FolderClient):
             command = (*self._command(own, start.server), *client_command.fence_arguments(own.folder, start.token))
             environment = client_variables.gpu(self._client, self._site) | self._environment(self._agent_environment)
             draft.actions.append(StartProcess(own.folder, start, command, environment | extra_variables))
-        draft.look_again(0.0)
+        draft.recheck_in(0.0)
 
     def _command_digest(self, own: ClientFolder, server: ServerAddress) -> str:
         """Leaves out the agent's environment, and the table's settings, which have a digest of their own."""

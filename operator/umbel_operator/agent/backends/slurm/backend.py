@@ -31,7 +31,7 @@ from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.plan import ClientPlan
 from umbel_operator.names import short_hash
 
-LOOK_SECONDS = 5.0  # how often the clients' folders are checked
+POLL_SECONDS = 5.0  # how often the clients' folders are checked
 OUTAGE_SECONDS = 120.0  # the hub is told only of longer outages, because the controller may just be restarting
 UNREACHABLE = "SchedulerUnreachable"
 REJECTED = "SubmissionRefused"
@@ -108,7 +108,7 @@ class SlurmBackend:
                 if now.get(name) != before.get(name):
                     changed(name)
             before = now
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     # ---- the scheduler; one command runs at a time, so that no observation is older than an action
 

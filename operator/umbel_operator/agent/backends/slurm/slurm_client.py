@@ -47,7 +47,7 @@ SUBMITTING = "Submitting"
 PENDING_TIMEOUT = "PendingTimeout"
 UNSEEN_SECONDS = 60.0  # how long a submitted job that is not in the queue may still appear there
 REFUSED_SECONDS = 300.0  # the pause before a refused job is submitted again
-LOOK_SECONDS = 5.0  # the pause between two reconciles; `queue` decides when the scheduler is really asked
+POLL_SECONDS = 5.0  # the pause between two reconciles; `queue` decides when the scheduler is really asked
 TERM = "TERM"
 CANCEL_SECONDS = 60.0  # the pause before a cancellation is repeated
 # Ends that are not the client's fault. The next start follows without a growing pause.
@@ -163,7 +163,7 @@ class SlurmClient(FolderClient):
         job = self._job(start)
         if job is None and not start.job:
             due = start.started + UNSEEN_SECONDS
-            draft.look_again(LOOK_SECONDS)
+            draft.recheck_in(POLL_SECONDS)
             self._submit_at(due, own, request, draft, start, start.failures)
             return
         if job is not None and start.job != job.id:
@@ -174,7 +174,7 @@ class SlurmClient(FolderClient):
             given_up = replace(start, started=self._now, refused=status.reason, words=status.message)
             draft.actions.append(RecordStart(own.folder, given_up))
             draft.actions.append(CancelJob(job.id))
-            draft.look_again(REFUSED_SECONDS)
+            draft.recheck_in(REFUSED_SECONDS)
         elif status.phase is JobPhase.ENDED:
             again = self._next_start(start, job, status)
             self._submit_at(again.at, own, request, draft, start, again.failures)
@@ -192,7 +192,7 @@ class SlurmClient(FolderClient):
         self, due: float, own: ClientFolder, request: SlurmJob, draft: Draft, before: ClientStart, failures: int
     ) -> None:
         if due > self._now:
-            draft.look_again(due - self._now)
+            draft.recheck_in(due - self._now)
         else:
             self._submit(own, request, draft, before.number + 1, failures)
 
@@ -203,7 +203,7 @@ class SlurmClient(FolderClient):
         left = time_limit.seconds_left(self._site.policy, self.first_started, self._now)
         options = request.options(job_name(self._client.silo, token), self._jobs.comment(own.folder), left)
         draft.actions.append(SubmitJob(own.folder, start, request.script(token), options))
-        draft.look_again(0.0)
+        draft.recheck_in(0.0)
 
     def _record_first_start(self, own: ClientFolder, draft: Draft) -> None:
         at = self._started_at(own)
@@ -258,14 +258,14 @@ class SlurmClient(FolderClient):
         if not self._is_alive(content):
             draft.actions.append(RecordStart(content.folder, None))
             return True
-        draft.look_again(LOOK_SECONDS)
+        draft.recheck_in(POLL_SECONDS)
         stopping = start if start.stopping is not None else replace(start, stopping=self._now)
         job = self._job(start)
         if job is not None and self._may_send(stopping, job):
             if start.stopping is None:
                 draft.actions.append(RecordStart(content.folder, stopping))
             # The signal is repeated, because a step that was just starting did not get it.
-            if self._seconds_stopping(stopping) % CANCEL_SECONDS < LOOK_SECONDS:
+            if self._seconds_stopping(stopping) % CANCEL_SECONDS < POLL_SECONDS:
                 draft.actions.append(CancelJob(job.id, TERM))
             return False
         again = start.cancelled is None or self._now - start.cancelled > CANCEL_SECONDS
@@ -290,4 +290,4 @@ class SlurmClient(FolderClient):
         others = self._jobs.others(content.folder, self._site.silo, tokens)
         draft.actions += [CancelJob(job.id) for job in others]
         if others:
-            draft.look_again(LOOK_SECONDS)
+            draft.recheck_in(POLL_SECONDS)

@@ -28,7 +28,7 @@ from umbel_operator.agent.values.snapshot_messages import (
     TakenSnapshot,
 )
 
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 MESSAGE_CHARACTERS = 900  # a pod's last message has at most 4,096 bytes
 
 
@@ -74,7 +74,7 @@ def _wait_for_outcome(request: SnapshotRequest, outcomes: queue.SimpleQueue[Outc
         if request.while_exists and not os.path.exists(request.while_exists):
             return snapshot_messages.INTERRUPTED
         with contextlib.suppress(queue.Empty):
-            return outcomes.get(timeout=LOOK_SECONDS)
+            return outcomes.get(timeout=POLL_SECONDS)
     remedy = "make it faster, or raise database.timeoutSeconds"
     return SnapshotFault(f"the query has not ended within {request.timeout_seconds:,} s; {remedy}")
 
