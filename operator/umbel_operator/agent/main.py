@@ -35,8 +35,15 @@ async def serve(
     audit: Audit,
     address: tuple[str, int] | None,
 ) -> None:
-    """Runs until SIGTERM or SIGINT, or until the silo was removed from the hub. ``address``: where /healthz and
-    /metrics are served. Raises CliError or AccessError."""
+    """Runs the agent until SIGTERM or SIGINT, or until the silo is removed from the hub.
+
+    Args:
+        address: Where /healthz and /metrics are served.
+
+    Raises:
+        CliError: If the agent cannot run with these settings.
+        AccessError: If the access to a cluster is unusable.
+    """
     async with contextlib.AsyncExitStack() as stack:
         opened = await stack.enter_async_context(opening)
         endpoint = HealthEndpoint(AgentMetrics(version("umbel-operator")))

@@ -46,7 +46,12 @@ FAULT_HEADER = "Umbel-Tunnel-Fault"
 
 
 class TunnelError(UmbelError):
-    """Raised when a tunnel was not opened. ``hop``: one of the constants above. ``fault``: with its remedy."""
+    """Raised when a tunnel could not be opened.
+
+    Attributes:
+        hop: The step that failed, as one of the constants above.
+        fault: What went wrong, and how to fix it.
+    """
 
     def __init__(self, hop: str, fault: str) -> None:
         super().__init__(f"the connection to the hub fails at the step '{hop}': {fault}")
@@ -58,8 +63,10 @@ class TunnelError(UmbelError):
 class Entrance:
     """A hub's entrance, as one silo knows it.
 
-    ``url``: wss://host[:port]. ``authorities``: PEM of the hub's CAs, which are trusted besides this machine's.
-    ``key``: the silo's registered key; None before it has joined.
+    Attributes:
+        url: Has the form wss://host[:port].
+        authorities: The hub's CAs in PEM format, which are trusted in addition to this machine's CAs.
+        key: The silo's registered key, or None before the silo has joined.
     """
 
     url: str
@@ -73,7 +80,11 @@ class Entrance:
         return parts.hostname or "", parts.port or 443
 
     def proxy(self) -> str | None:
-        """Raises TunnelError."""
+        """Returns the URL of the proxy for the entrance, or None for a direct connection.
+
+        Raises:
+            TunnelError: If the proxy settings are invalid.
+        """
         return proxy_for(*self.address)
 
 
@@ -93,7 +104,11 @@ def proxy_for(host: str, port: int, environment: Mapping[str, str] | None = None
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """An open tunnel. ``hub_time``: the hub's clock when it was opened."""
+    """An open tunnel.
+
+    Attributes:
+        hub_time: The time on the hub's clock when the tunnel was opened.
+    """
 
     socket: aiohttp.ClientWebSocketResponse
     hub_time: float
@@ -101,7 +116,11 @@ class Tunnel:
 
 @contextlib.asynccontextmanager
 async def dial(entrance: Entrance, target: str) -> AsyncIterator[Tunnel]:
-    """Raises TunnelError."""
+    """Opens a tunnel to ``target`` through the entrance, and closes it when the context exits.
+
+    Raises:
+        TunnelError: If the tunnel cannot be opened.
+    """
 
     async def aborted_in_the_end(
         request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
@@ -164,7 +183,12 @@ def password_error(proxy: str, refused: password_guard.PasswordRefused) -> Tunne
 async def _open_websocket(
     session: aiohttp.ClientSession, entrance: Entrance, proxy: str | None, context: ssl.SSLContext
 ) -> aiohttp.ClientWebSocketResponse:
-    """Raises TunnelError or PasswordRefused."""
+    """Opens the WebSocket to the entrance.
+
+    Raises:
+        PasswordRefused: If the proxy refuses the password.
+        TunnelError: If the connection fails for another reason.
+    """
     try:
         return await session.ws_connect(
             entrance.url + protocol.PATH,
@@ -199,8 +223,13 @@ async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, 
 
 @functools.lru_cache(maxsize=4)
 def _context(authorities: str, file: str, _stamp: object) -> ssl.SSLContext:
-    """The outer TLS is only transport, so its certificate may be a public one, the hub's own, or a proxy's.
-    ``_stamp``: of the file, so that it is read again once it was replaced."""
+    """Returns the TLS context for the connection to the entrance.
+
+    The outer TLS is only transport, so its certificate may be public, the hub's own, or a proxy's.
+
+    Args:
+        _stamp: The stamp of ``file``. It is part of the cache key, so that a replaced file is read again.
+    """
     context = tls_context(file)
     context.load_verify_locations(cadata=authorities)
     return context
@@ -299,7 +328,11 @@ def _certificate_fault(error: Exception, host: str) -> str:
 
 
 def _handshake_fault(status: int, where: str, via: str) -> str:
-    """``via``: the proxy, or "". One that inspects TLS answers here too, and need not have asked the hub."""
+    """Explains a failed WebSocket handshake.
+
+    Args:
+        via: The proxy, or "". A proxy that inspects TLS can answer the handshake itself, without contacting the hub.
+    """
     if status in (101, 426):
         return (
             "the request to open a WebSocket was dropped; have the hub's ingress and the proxy pass on WebSockets "

@@ -39,7 +39,11 @@ class SharedNotes(Protocol):
 
 
 class PasswordGuard:
-    """Decides for one process whether a password may be sent. ``of_agent``: it is the agent or its outlet."""
+    """Decides for one process whether a proxy password may be sent.
+
+    Args:
+        of_agent: Whether the process is the agent or its outlet.
+    """
 
     def __init__(self, notes: SharedNotes, *, of_agent: bool) -> None:
         self._notes = notes
@@ -91,7 +95,14 @@ class PasswordGuard:
             await self._notes.write(password, "")
 
     async def _claim(self, password: str) -> int:
-        """Raises PasswordRefused unless the password may be tried. Returns the time of an old refusal, or 0."""
+        """Claims the right to try a password.
+
+        Returns:
+            The time of an earlier refusal whose pause has ended, or 0.
+
+        Raises:
+            PasswordRefused: If the password was refused too recently.
+        """
         own = self._refused_at.get(password, 0.0)
         if refused_passwords.is_recent(own):
             raise PasswordRefused(own)

@@ -39,14 +39,24 @@ class Message(BaseModel):
 
 
 class Challenge(Message):
-    """What a silo signs. ``nonce``: random, and new for each connection. ``time``: the hub's clock, in Unix time."""
+    """What a silo signs.
+
+    Attributes:
+        nonce: A random value that is new for each connection.
+        time: The hub's clock, in Unix time.
+    """
 
     nonce: str = Field(min_length=32, max_length=128)
     time: float = Field(ge=0, le=1e11)
 
 
 class TunnelRequest(Message):
-    """Asks for a target. ``signature``: in hexadecimal digits; empty, like ``silo``, if the caller has not joined."""
+    """A request for a tunnel to a target.
+
+    Attributes:
+        silo: Empty if the caller has not joined.
+        signature: In hexadecimal digits. Empty if the caller has not joined.
+    """
 
     target: str = Field(min_length=1, max_length=253)
     silo: str = Field(default="", max_length=63)
@@ -54,7 +64,11 @@ class TunnelRequest(Message):
 
 
 class TunnelVerdict(Message):
-    """The answer to a request. ``refused``: one of the reasons above; empty if the connection is open."""
+    """The answer to a request.
+
+    Attributes:
+        refused: One of the reasons above, or empty if the connection is open.
+    """
 
     refused: str
     message: str = ""
@@ -64,7 +78,11 @@ M = TypeVar("M", bound=Message)
 
 
 def read(kind: type[M], text: object) -> M:
-    """Raises ValueError."""
+    """Parses a message of the given kind.
+
+    Raises:
+        ValueError: If the message is not text, is too long, or is invalid.
+    """
     if not isinstance(text, str) or len(text) > MESSAGE_CHARACTERS:
         raise ValueError("it is no text, or too long")
     return kind.model_validate_json(text)

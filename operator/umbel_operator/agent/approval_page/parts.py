@@ -1,4 +1,4 @@
-"""The parts of a summary, and their form as text and as a web page. Pure."""
+"""The elements of a job summary, and their rendering as text and as a web page. Pure."""
 
 from __future__ import annotations
 
@@ -29,8 +29,13 @@ FOOTER = (
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One row of a summary. ``words``: Umbel's own. ``given``: names and values that somebody else has chosen, which
-    are set apart, so that they cannot pass as Umbel's words."""
+    """One row of a summary.
+
+    Attributes:
+        words: Umbel's own text.
+        given: Names and values that somebody else has chosen. They are displayed separately, so that they cannot be
+            mistaken for Umbel's text.
+    """
 
     label: str
     words: str
@@ -47,7 +52,11 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class JobSummary:
-    """The description of one job for the data's owner. ``written``: the date."""
+    """The description of one job for the data's owner.
+
+    Attributes:
+        written: The date on which the summary was written.
+    """
 
     title: str
     written: str

@@ -25,10 +25,17 @@ from umbel_operator.agent.values.request import ApprovalRequest
 
 @dataclass(frozen=True, slots=True)
 class JobAtSilo:
-    """A request as one silo sees it. ``terms``: None for a job without any. ``status``: where the request stands.
-    ``spending``: what it takes from the dataset's budget, if it has one. ``exists``: False if the request was made from
-    a manifest. ``refusal``: the rule by which the silo refuses it. ``installed``: the site file is the agent's own,
-    with what its chart has added. ``probed``: what the probe has last seen in a container with this dataset."""
+    """A request as one silo sees it.
+
+    Attributes:
+        terms: None for a job without terms.
+        status: The current approval status of the request.
+        spending: What the job takes from the dataset's privacy budget, if the dataset has a budget.
+        exists: False if the request was built from a manifest.
+        refusal: The rule by which the silo refuses the request.
+        installed: Whether the site file is the agent's own, including what its chart has added.
+        probed: What the probe last saw in a container with this dataset.
+    """
 
     request: ApprovalRequest
     terms: JobTerms | None

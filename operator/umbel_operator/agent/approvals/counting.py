@@ -1,7 +1,8 @@
-"""Gives jobs their places in a series, and finds the answer that holds for a job.
+"""Counts jobs against approved series, and finds the answer that applies to a job.
 
-The audit record is the only count. A job takes its place by an entry there, which outlives the job and the agent, and
-no client starts before its entries are stored. The administrator's answer to the job itself goes before any series.
+The count is kept only in the audit record. A job joins a series through an entry there, which outlives the job and the
+agent, and no client starts before its entries are stored. The administrator's answer to the job itself takes precedence
+over any series.
 """
 
 from __future__ import annotations
@@ -37,7 +38,12 @@ def series_answer(request: ApprovalRequest, candidates: Iterable[JobSeries], rec
 async def answers_for(
     request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord | None
 ) -> Answers:
-    """Raises BackendError if the job may have a place that the record cannot show, so that its client goes on."""
+    """Returns the answers that apply to a request, including an approval through a series.
+
+    Raises:
+        BackendError: If the job may belong to a series but the audit record is unusable. Raising instead of refusing
+            lets a running client continue.
+    """
     if record is None or not covering(request, queue.answers, queue.series, site):
         return queue.answers
     usable = await record.saved()

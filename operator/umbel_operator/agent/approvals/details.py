@@ -36,8 +36,13 @@ FOR_MEMBERS = (
 
 
 def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> Iterator[str]:
-    """Yields lines. ``known``: all requests that the silo has. The terms are the hub's text, so all but ASCII is
-    escaped: it cannot control the terminal."""
+    """Yields the lines that describe a request.
+
+    The terms are text from the hub, so non-ASCII characters are escaped to keep the text from controlling the terminal.
+
+    Args:
+        known: All requests that the silo has.
+    """
     if request.submitter:
         yield f"The hub says that {json.dumps(request.submitter)} has submitted it."
     for what, text in (("purpose", request.purpose), ("contact", request.contact)):

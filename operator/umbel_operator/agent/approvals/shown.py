@@ -1,5 +1,7 @@
-"""Remembers which requests `umbel agent pending` has shown to this user. One that has changed since is not approved by
-its name."""
+"""Remembers which requests `umbel agent pending` has shown to this user.
+
+A request that has changed since it was shown cannot be approved by name.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,11 @@ class ShownRequests:
         self._path = folder.expanduser() / "approvals" / ("announced.json" if announced else "seen.json")
 
     def show(self, requests: Iterable[ApprovalRequest]) -> None:
-        """Raises OSError."""
+        """Records that these requests were shown to the user.
+
+        Raises:
+            OSError: If the record cannot be written.
+        """
         shown = {name: request.fingerprint for request in requests for name in (request.name, *request.job_names)}
         fingerprints = {**self._fingerprints(), **shown}
         newest = dict(list(fingerprints.items())[-MOST:])

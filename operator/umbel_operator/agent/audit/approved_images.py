@@ -14,7 +14,12 @@ from umbel_operator.agent.values.request import ApprovalRequest
 
 @dataclass(frozen=True, slots=True)
 class ImageAnswer:
-    """A person's answer to a job with this image. ``client``: what the job ran in it, if known. ``at``: RFC 3339."""
+    """A person's answer to a job with this image.
+
+    Attributes:
+        client: What the job ran in the image, if known.
+        at: The time of the answer, in RFC 3339 format.
+    """
 
     image: str
     client: str

@@ -24,8 +24,10 @@ RESUMED = "resumed"  # the event with which the administrator continues a damage
 class Chain:
     """The audit record as it was read and checked.
 
-    ``entries``: all that match their own hash. ``faults``: the damage since the record was last resumed.
-    ``earlier_faults``: the damage before that.
+    Attributes:
+        entries: All entries that match their own hash.
+        faults: The damage since the record was last resumed.
+        earlier_faults: The damage before the record was last resumed.
     """
 
     entries: list[Entry] = field(default_factory=list)
@@ -56,7 +58,7 @@ def line_of(entry: Entry) -> str:
 
 
 def seal_of(parts: Parts) -> str:
-    """Returns what a ``resumed`` entry has as ``previous``: a hash of all parts before it, damaged as they are."""
+    """Returns the ``previous`` value of a ``resumed`` entry, which is a hash of all earlier parts, even if damaged."""
     return _hash({str(number): text for number, text in parts.items()})
 
 

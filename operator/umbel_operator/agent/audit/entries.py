@@ -73,7 +73,11 @@ def decided(
 
 
 def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool, shared: bool = False) -> Entry:
-    """Notes a trial before its code runs. ``whole``: all of the training, and not only a few steps."""
+    """Returns the entry that records a trial before its code runs.
+
+    Args:
+        whole: Whether the trial runs the entire training instead of a few steps.
+    """
     job = {"name": client.name, "namespace": client.job.namespace, "job": client.job.name, "dataset": client.dataset}
     entry: Entry = {"audit": TRIED, **job, "image": client.image, "client": client.client, "whole": whole, "by": by}
     if shared:
@@ -110,7 +114,12 @@ def counted_jobs(entries: Iterable[Entry], series: JobSeries) -> set[str]:
 
 
 def ended(job: Mapping[str, Any], final_round: int | None = None, rounds_sent: str | None = None) -> Entry:
-    """``job``: a stored request, or an entry about it. ``rounds_sent``: see `ManagedClient.rounds_sent`."""
+    """Returns the entry that records the end of a job.
+
+    Args:
+        job: A stored request, or an entry about that request.
+        rounds_sent: See `ManagedClient.rounds_sent`.
+    """
     rounds = UNKNOWN if rounds_sent is None else rounds_sent or "none"
     return {"audit": ENDED, **_job(job), "final_round": final_round, "rounds_sent": rounds}
 
@@ -134,7 +143,12 @@ def _job(fields: Mapping[str, Any]) -> Entry:
 
 
 def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:
-    """``name``: that of the FederatedClient. ``rounds_by_job``: see `ManagedClient.rounds_until_stopped`."""
+    """Yields one entry for each job whose client was stopped.
+
+    Args:
+        name: The name of the FederatedClient.
+        rounds_by_job: See `ManagedClient.rounds_until_stopped`.
+    """
     for uid, rounds in rounds_by_job.items():
         yield {"audit": STOPPED, "name": name, "uid": uid, "rounds_sent": rounds or "none"}
 

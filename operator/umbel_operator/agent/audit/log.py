@@ -21,7 +21,10 @@ from umbel_operator.agent.values.request import ApprovalRequest
 class Audit:
     """The log of the agent's decisions, as JSON lines.
 
-    ``write``: appends one line. A decision is recorded only if it differs from the last one about the client.
+    A decision is recorded only if it differs from the last decision about the same client.
+
+    Args:
+        write: Appends one line to the log.
     """
 
     def __init__(self, write: Callable[[str], None]) -> None:

@@ -21,7 +21,11 @@ class Backend(Protocol):
     name: str
 
     async def observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> ManagedClient:
-        """Observes the client called ``name``. ``client``: its FederatedClient, None if that is gone."""
+        """Observes the client called ``name``.
+
+        Args:
+            client: The client's FederatedClient, or None if that was deleted.
+        """
         ...
 
     async def execute(self, plan: ClientPlan) -> None:

@@ -35,10 +35,12 @@ LOOPBACK = OutletSettings(listen="127.0.0.1:0", connections=512)  # the outlet f
 
 @dataclass(frozen=True, slots=True)
 class OpenBackend:
-    """A backend that is ready for use, with what belongs to it.
+    """A backend that is ready for use, with its storage and connections.
 
-    ``silo``, ``namespace``: the silo's own cluster, if it has one. ``directory``: the state directory, if it has no
-    cluster.
+    Attributes:
+        silo: The connection to the silo's own cluster, if the silo has a cluster.
+        namespace: The agent's namespace in that cluster.
+        directory: The state directory, if the silo has no cluster.
     """
 
     backend: Backend
@@ -49,8 +51,14 @@ class OpenBackend:
 
     @asynccontextmanager
     async def outlet(self, site: SiteFile, *, entrance: bool) -> AsyncIterator[None]:
-        """Leads the clients through the outlet, if they need one. ``entrance``: whether the silo has joined through
-        one. Raises CliError."""
+        """Routes the clients through the outlet, if they need an outlet.
+
+        Args:
+            entrance: Whether the silo has joined through the hub's entrance.
+
+        Raises:
+            CliError: If the site file does not fit the route to the hub, or the outlet cannot listen.
+        """
         fault = route_fault(site, through_entrance=entrance)
         if fault:
             raise CliError(fault)
@@ -101,9 +109,17 @@ async def open_backend(
     site_file: Path | None = None,
     context: str | None = None,
 ) -> AsyncIterator[OpenBackend]:
-    """Raises CliError or AccessError. ``site`` was checked for this backend, so it has the sections that the backend
-    needs. ``hub_secret``: the Secret with the access to the hub, which no other agent of the namespace uses.
-    ``site_file``: the absolute path of ``site``."""
+    """Opens the named backend and its storage.
+
+    Args:
+        site: The site file. It was checked for this backend, so it has the sections that the backend needs.
+        hub_secret: The Secret with the access to the hub. No other agent in the namespace uses this Secret.
+        site_file: The absolute path of ``site``.
+
+    Raises:
+        CliError: If the state directory or the program that runs the clients is unusable.
+        AccessError: If the access to the silo's cluster is unusable.
+    """
     connect = functools.partial(kube.Kube.given_or_in_cluster, kubeconfig, context)
     async with open_storage(
         name, site, state_dir=state_dir, connect=connect, namespace=namespace, hub_secret=hub_secret
@@ -135,7 +151,11 @@ def _holding(directory: StateDirectory, site_file: Path | None) -> Iterator[None
 
 
 def check_options(name: BackendName, given: Mapping[str, object]) -> None:
-    """Raises CliError for an option that the backend does not use."""
+    """Checks that all given options apply to the backend.
+
+    Raises:
+        CliError: For an option that the backend does not use.
+    """
     of_clusters = ("--kubeconfig", "--context", "--namespace", "--hub-secret")
     for option, value in given.items():
         if value and option in of_clusters and name != "kubernetes":
@@ -170,7 +190,11 @@ def route_fault(site: SiteFile, *, through_entrance: bool) -> str:
 
 
 def check_program(process: ProcessSettings) -> None:
-    """Raises CliError if the engine or the Python that runs the clients is missing."""
+    """Checks that the container engine or the Python that runs the clients is installed.
+
+    Raises:
+        CliError: If the program is missing.
+    """
     if process.container is not None:
         try:
             engine.require_program(process.container.program)

@@ -45,7 +45,11 @@ class Paths(NamedTuple):
 
 
 class MountEntry(NamedTuple):
-    """A line of the kernel's mount table. ``origin``: the part of the ``device`` that appears at ``path``."""
+    """A line of the kernel's mount table.
+
+    Attributes:
+        origin: The path within ``device`` that is mounted at ``path``.
+    """
 
     path: Path
     device: str
@@ -277,8 +281,14 @@ def inspect_container(paths: Paths) -> dict[str, Any]:
 
 
 def start_on_machine(paths: Paths, runner_socket: str, devices: str) -> None:
-    """Hands the runner a socket that listens on the container's loopback, for the relay, and then the report. If the
-    runner agrees, it answers with the job's command and variables. ``devices``: JSON for `find_missing_data`."""
+    """Sends the runner a listening socket for the relay and then the probe's report, and starts the job if allowed.
+
+    The socket listens on the container's loopback. If the runner accepts the report, it answers with the job's command
+    and environment variables.
+
+    Args:
+        devices: JSON for `find_missing_data`.
+    """
     proxies = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
     for name, value in proxies.items():
         if not value:  # the runner has emptied it

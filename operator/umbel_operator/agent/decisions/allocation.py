@@ -24,7 +24,9 @@ MAX_POD_TASKS = 64  # as for `umbel client --ranks`
 class Allocation:
     """The share of a batch cluster that one client requests.
 
-    ``nodes``: None if the scheduler may spread the tasks. ``memory``: bytes of each node; None for the site's default.
+    Attributes:
+        nodes: None if the scheduler may spread the tasks freely.
+        memory: Bytes per node, or None for the site's default.
     """
 
     tasks: int
@@ -46,7 +48,11 @@ class Allocation:
 
 
 def allocation(client: FederatedClient, pods: Pods) -> Allocation:
-    """Raises ValueError for an invalid quantity."""
+    """Returns the allocation for a client's effective resource limits.
+
+    Raises:
+        ValueError: If a quantity is invalid.
+    """
     limits = effective(client, pods)["limits"]
     nodes = _whole(limits.get(NODES))
     memory = limits.get("memory")

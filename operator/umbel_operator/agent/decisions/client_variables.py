@@ -60,9 +60,11 @@ def table_digest(client: FederatedClient, site: SiteFile) -> str:
 
 
 def table_changed(client: FederatedClient, site: SiteFile, started_with: str) -> bool:
-    """Whether a client must restart to get the table's settings. ``started_with``: the `table_digest` of its start.
+    """Returns whether a client must restart to get the table's settings.
 
-    Agents of Umbel 0.2 recorded none. Their clients go on after an upgrade, until the site sets `localValues`.
+    Args:
+        started_with: The `table_digest` with which the client was started. Agents of Umbel 0.2 recorded no digest.
+            Their clients keep running after an upgrade, until the site sets `localValues`.
     """
     if started_with:
         return started_with != table_digest(client, site)
@@ -71,7 +73,11 @@ def table_changed(client: FederatedClient, site: SiteFile, started_with: str) ->
 
 
 def earlier_state(client: FederatedClient, folder: object) -> dict[str, str]:
-    """``folder``: the state of the job that this one continues, as the client sees it; None if the silo has none."""
+    """Returns the variables that point a client to the state of the job that its job continues.
+
+    Args:
+        folder: The path of that state as the client sees it, or None if the silo does not have the state.
+    """
     if client.continues is None or folder is None:
         return {}
     return {STATE_VARIABLE: str(folder), JOB_VARIABLE: client.continues.uid}

@@ -15,7 +15,10 @@ from umbel_operator.tunnel.dial import Entrance
 class JoinError(UmbelError):
     """Raised when the agent cannot join its hub.
 
-    The message is one line that says what is wrong and what would be right. ``temporary``: a later try may succeed.
+    The message is one line that says what is wrong and what would be right.
+
+    Attributes:
+        temporary: Whether a later attempt may succeed.
     """
 
     def __init__(self, message: str, *, temporary: bool = False) -> None:
@@ -35,8 +38,11 @@ class AlreadyRemoved(JoinError):
 class HubMembership:
     """The credentials that an agent stores when it joins a hub.
 
-    ``key``: PEM of the private key, which never leaves the silo. ``certificate``, ``kubeconfig``: empty until the hub
-    has admitted the agent. ``token_hash``: the hash of the bundle's token, which is used only once.
+    Attributes:
+        key: The private key in PEM format. It never leaves the silo.
+        token_hash: The hash of the bundle's token, which is used only once.
+        certificate: Empty until the hub has admitted the agent.
+        kubeconfig: Empty until the hub has admitted the agent.
     """
 
     silo: str
@@ -71,7 +77,11 @@ class HubMembership:
 
 
 def read(text: str, where: str) -> HubMembership:
-    """Raises JoinError."""
+    """Parses a stored membership.
+
+    Raises:
+        JoinError: If the text is not a membership.
+    """
     try:
         return HubMembership(**json.loads(text))
     except (ValueError, TypeError, RecursionError):
@@ -81,8 +91,11 @@ def read(text: str, where: str) -> HubMembership:
 
 
 def another_hub(stored: HubMembership, bundle: Bundle, where: str) -> str | None:
-    """Returns a message if the bundle is from another hub than the one that the silo has joined. ``where``: where the
-    membership is stored."""
+    """Returns an error message if the bundle is from a different hub than the silo has joined.
+
+    Args:
+        where: The place where the membership is stored.
+    """
     if (stored.url, stored.trust_domain) == (bundle.url, bundle.trust_domain):
         return None
     return (

@@ -30,7 +30,12 @@ class StoredModel(BaseModel):
 
 
 class Debit(StoredModel):
-    """The privacy budget that one job has spent. ``job``: namespace/name. ``time``: Unix time."""
+    """The privacy budget that one job has spent.
+
+    Attributes:
+        job: The job as namespace/name.
+        time: The Unix time of the debit.
+    """
 
     job: str
     cost: float = Field(ge=0)
@@ -38,15 +43,22 @@ class Debit(StoredModel):
 
 
 class Ledger(StoredModel):
-    """The record of what jobs have spent of one dataset's budget. ``debits``: by a key that stands for one job with one
-    state."""
+    """The record of what jobs have spent of one dataset's budget.
+
+    Attributes:
+        debits: The debits, by a key that identifies one job with one state.
+    """
 
     order: float = Field(gt=1)
     debits: dict[str, Debit] = Field(default_factory=dict)
 
     @classmethod
     def opened(cls, budget: DatasetBudget, spent: float, now: float) -> Ledger:
-        """``spent``: the ε that earlier jobs have used. It is debited like one job with that ε."""
+        """Returns a new ledger for a budget.
+
+        Args:
+            spent: The ε that earlier jobs have used. It is debited like a single job with that ε.
+        """
         empty = cls(order=Allowance.of(budget.epsilon, budget.delta).order)
         if not spent:
             return empty
@@ -110,7 +122,9 @@ class Ledger(StoredModel):
 class Grants(StoredModel):
     """The silo's privacy records: what each dataset has spent, and which jobs were started.
 
-    ``ledgers``: by `ledger_name`. ``states``: for each job with terms, the state with which it was started here.
+    Attributes:
+        ledgers: The ledgers, by `ledger_name`.
+        states: For each job with terms, the state with which the job was started in this silo.
     """
 
     ledgers: dict[str, Ledger] = Field(default_factory=dict)

@@ -25,10 +25,11 @@ END_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class ClientStage:
-    """The stage of a client's life.
+    """The stage of a client's lifecycle.
 
-    ``runs``: the client is to keep running, or to be started. ``again``: seconds after which the stage may change
-    without any event.
+    Attributes:
+        runs: Whether the client should keep running, or be started.
+        again: Seconds after which the stage may change without any event.
     """
 
     runs: bool
@@ -40,11 +41,12 @@ class ClientStage:
 def client_stage(
     client: FederatedClient, observed_round: int | None, clocks: Clocks, *, runs: bool, code_failed: bool = False
 ) -> ClientStage:
-    """Returns whether the client is to run, and its condition Finished.
+    """Returns whether the client should run, and its Finished condition.
 
-    ``observed_round``: the round of the final model, as the client has reported it. ``runs``: a client is running, and
-    may still fetch that model. ``code_failed``: the client has ended without a model, because the user's code failed
-    in its last task.
+    Args:
+        observed_round: The round of the final model, as the client has reported it.
+        runs: Whether a client is running, and so may still fetch the final model.
+        code_failed: Whether the client has ended without a model, because the user's code failed in its last task.
     """
     reported_to_hub = client.status.get("finalModel")
     round_ = observed_round

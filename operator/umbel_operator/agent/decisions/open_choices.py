@@ -14,7 +14,9 @@ from umbel_operator.agent.settings.site_values import EVERY
 class OpenChoice:
     """A choice that the site file leaves to the hub.
 
-    ``field``: the field of the site file that would limit the choice. ``what``: what the hub may choose.
+    Attributes:
+        field: The field of the site file that would limit the choice.
+        what: What the hub may choose.
     """
 
     field: str

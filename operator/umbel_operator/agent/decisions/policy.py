@@ -92,8 +92,11 @@ _REASON_BY_APPROVAL_STATE = {"Denied": DENIED, "Changed": APPROVAL_OUTDATED, "Wa
 class Decision:
     """The verdict of the site's policy on one FederatedClient.
 
-    ``reason``: one of the constants above. ``detail``: for the silo only. ``again``: seconds after which the decision
-    may change; it does not count when two decisions are compared. ``pinned``: see `_peers_pinned`.
+    Attributes:
+        reason: One of the constants above.
+        detail: An explanation that stays in the silo.
+        again: Seconds after which the decision may change. Ignored when two decisions are compared.
+        pinned: See `_peers_pinned`.
     """
 
     reason: str

@@ -69,8 +69,11 @@ def reconcile(
 ) -> ClientPlan:
     """Returns the plan for one client.
 
-    ``decision``: the policy's verdict on it. ``managed``: what its backend has observed. ``privacy``: its
-    `PrivacyFile`, without which the client of a job with terms does not run. ``has_place``: see `worker.Places`.
+    Args:
+        decision: The policy's verdict on the client.
+        managed: What the backend has observed of the client.
+        privacy: The text of the client's `PrivacyFile`, without which the client of a job with terms does not run.
+        has_place: Whether the limit on concurrent clients lets this client run. See `worker.Places`.
     """
     accepted = client.condition(ACCEPTED).get("status")
     # The job has ended, and the silo had refused it or refuses it now.

@@ -28,7 +28,11 @@ Routes = dict[str, RouteAddress | frozenset[str]]
 
 
 def permits(table: Routes, name: str, caller: str) -> bool:
-    """``caller``: the IP address from which the connection comes."""
+    """Returns whether a caller may reach the server called ``name``.
+
+    Args:
+        caller: The IP address from which the connection comes.
+    """
     route = table.get(name, frozenset())
     return isinstance(route, RouteAddress) or caller in route
 

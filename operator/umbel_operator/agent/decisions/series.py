@@ -35,10 +35,14 @@ Path = tuple[str, ...]
 
 
 class JobSeries(BaseModel):
-    """An administrator's approval of the ``first`` job and of others like it.
+    """An administrator's approval of the ``first`` job and of similar jobs.
 
-    ``vary``: the names of the values that may differ. ``jobs``: their largest number, with the first. ``until``: the
-    last day, in UTC, on which a job can join. ``by``, ``at``: as in an `ApprovalAnswer`.
+    Attributes:
+        vary: The names of the values that may differ.
+        jobs: The maximum number of jobs, including the first.
+        until: The last day, in UTC, on which a job can join.
+        by: As in `ApprovalAnswer`.
+        at: As in `ApprovalAnswer`.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")  # a limit that is ignored would not be enforced
@@ -74,8 +78,14 @@ class JobSeries(BaseModel):
         return not obstacle(request, site) and not self.differences(request)
 
     def closed(self, counted: Iterable[str], today: datetime.date, key: str = "") -> str:
-        """Returns why the job with this `job_key` cannot join; "" if it can. ``counted``: the keys of those that have.
-        The first job's place is kept for it, in whichever order the agent gets to the jobs."""
+        """Returns why a job cannot join the series, or "" if it can.
+
+        A place is reserved for the first job, in whichever order the agent processes the jobs.
+
+        Args:
+            counted: The keys of the jobs that have joined.
+            key: The `job_key` of the job that wants to join.
+        """
         if self.until is not None and today > self.until:
             return "expired"
         if self.jobs is not None and len(self.members(counted) | {key}) > self.jobs:
@@ -123,7 +133,11 @@ def obstacle(request: ApprovalRequest, site: SiteFile) -> str:
 
 
 def variable_name(written: str) -> str:
-    """Raises ValueError for a value that every series fixes."""
+    """Returns the canonical name of a value that may vary in a series.
+
+    Raises:
+        ValueError: If the value is fixed in every series.
+    """
     name = _MANIFEST.sub("", written, count=1)
     if not _VARIABLE.fullmatch(name):
         raise ValueError(f"cannot vary in a series; write {VARIABLE}")
@@ -131,7 +145,11 @@ def variable_name(written: str) -> str:
 
 
 def check_present(name: str, request: ApprovalRequest) -> None:
-    """Raises ValueError if the job lacks the value, because its name is then probably mistyped."""
+    """Checks that the job has the value called ``name``.
+
+    Raises:
+        ValueError: If the job lacks the value, because the name is then probably mistyped.
+    """
     value_names = sorted(".".join(path) for path in _values(request))
     group = name.partition(".")[0]
     is_covered = request.terms or (group == "config" and ScriptCommand.of(request.client))
@@ -179,7 +197,11 @@ def series_text(known: Iterable[JobSeries]) -> str:
 
 
 def read_series(text: str) -> list[JobSeries]:
-    """Raises ValueError. Series that cannot be read approve nothing."""
+    """Parses the stored series. Series that cannot be read approve nothing.
+
+    Raises:
+        ValueError: If the text is invalid.
+    """
     try:
         return _STORED.validate_json(text or "[]")
     except ValidationError as error:

@@ -23,7 +23,11 @@ _NAMES = TypeAdapter(list[str])
 
 @functools.lru_cache(maxsize=64)
 def read(text: str) -> JobTerms:
-    """Raises ValueError."""
+    """Parses and validates a job's terms.
+
+    Raises:
+        ValueError: If the terms are invalid, or have a value that this version does not know.
+    """
     terms = JobTerms.from_text(text)
     try:
         _TYPED.validate_json(text, strict=True)
@@ -45,7 +49,11 @@ def read(text: str) -> JobTerms:
 
 
 def _check_preparation(terms: JobTerms) -> None:
-    """Raises ValueError."""
+    """Checks that the terms describe a valid preparation.
+
+    Raises:
+        ValueError: If the preparation is invalid, or conflicts with the other terms.
+    """
     settings = settings_in(terms.preparation or {})
     _NAMES.validate_python((terms.preparation or {}).get("silos", []), strict=True)
     if terms.noise is not None or terms.program:

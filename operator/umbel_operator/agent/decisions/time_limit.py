@@ -15,8 +15,13 @@ from umbel_operator.agent.values.federatedclient import FederatedClient
 
 @dataclass(frozen=True, slots=True)
 class EarlierDeadline(Decision):
-    """The decision that a client may run for ``deadline`` seconds, but not for as long as the hub asks now.
-    ``refusal``: the reason for that. See `approvals/raised_deadline.py`."""
+    """The decision that a client may run for ``deadline`` seconds, but not for as long as the hub now asks.
+
+    See `approvals/raised_deadline.py`.
+
+    Attributes:
+        refusal: The reason why the longer deadline is refused.
+    """
 
     deadline: int = 0
     refusal: str = APPROVAL_OUTDATED
@@ -27,7 +32,11 @@ class EarlierDeadline(Decision):
 
 
 def seconds_left(policy: Policy, begun: float | None, now: float) -> float | None:
-    """Returns the seconds that are left, at least 0; None without a limit. ``begun``: None before the first start."""
+    """Returns how many seconds the client may still run (at least 0), or None without a limit.
+
+    Args:
+        begun: The time of the client's first start, or None before that start.
+    """
     if policy.max_seconds is None:
         return None
     return max(0.0, policy.max_seconds - (now - begun if begun is not None else 0.0))

@@ -42,7 +42,12 @@ async def join(membership: HubMembership, token: str, now: float) -> HubMembersh
 
 
 async def renew(membership: HubMembership, now: float) -> HubMembership:
-    """Raises JoinError, and Removed if the hub has removed the silo."""
+    """Renews the membership at the hub's join service.
+
+    Raises:
+        Removed: If the hub has removed the silo.
+        JoinError: If the renewal fails for another reason.
+    """
     return await _call(membership, joining.RENEW_PATH, {}, now)
 
 

@@ -29,11 +29,15 @@ SECRET_KEY = "kubeconfig"
 class HubCredentials:
     """The kubeconfig for the hub, and the newest token for it.
 
-    ``path``: the file that the hub's administrator gave the silo; None if there is only an adopted kubeconfig. A
-    renewed token is written to that file, to which a link may lead, or to a copy if the file cannot be written. If both
-    exist, the one whose token expires later is used. So a silo that is added again goes on with its new file.
+    A renewed token is written to the original file (following a symlink), or to a copy if the original cannot be
+    written. If both exist, the file whose token expires later is used, so a silo that is added again continues with its
+    new file.
 
-    ``proxy``: the URL of the agent's own proxy, while it reaches the hub through the entrance.
+    Args:
+        path: The file that the hub's administrator gave the silo, or None if there is only an adopted kubeconfig.
+
+    Attributes:
+        proxy: The URL of the agent's own proxy, while the agent reaches the hub through the entrance.
     """
 
     def __init__(self, path: Path | None) -> None:
@@ -56,7 +60,11 @@ class HubCredentials:
         return None if self._folder is None else self._temporary_file("kubeconfig")
 
     def read(self) -> Access:
-        """Raises AccessError."""
+        """Returns the access with the newest token.
+
+        Raises:
+            AccessError: If no usable kubeconfig can be read.
+        """
         return replace(self._read_newest(), proxy=self.proxy) if self.proxy else self._read_newest()
 
     def _read_original(self) -> Access:
@@ -80,7 +88,11 @@ class HubCredentials:
         return tuple(None if path is None else stamp(path) for path in (self.path, self._copy))
 
     def client(self) -> kube.Kube:
-        """Raises AccessError."""
+        """Returns an API client for the hub that picks up renewed tokens.
+
+        Raises:
+            AccessError: If no usable kubeconfig can be read.
+        """
         self.read()
         return kube.Kube(self.read, self.stamp)
 
@@ -132,8 +144,9 @@ async def keep(silo: kube.Kube, namespace: str, secret: str, text: str) -> None:
 class TokenSource(Protocol):
     """The source of an agent's next token.
 
-    ``refused``: what is logged when the hub does not accept the present one. ``asks_when_refused``: whether to renew
-    the token then, and when the hub is not reached, although it is not due.
+    Attributes:
+        refused: The message that is logged when the hub rejects the current token.
+        asks_when_refused: Whether to renew the token before it is due, if the hub rejects it or is unreachable.
     """
 
     @property
@@ -151,9 +164,11 @@ class TokenSource(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RenewedToken:
-    """A `TokenSource` for a silo that was added by hand. It renews the token by using the token itself.
+    """A `TokenSource` for a silo that was added by hand. It uses the current token to request the next.
 
-    ``silo``, ``secret``: the cluster and the name of a Secret that also keeps the token.
+    Attributes:
+        silo: The cluster that holds ``secret``.
+        secret: The name of a Secret that also stores the token.
     """
 
     credentials: HubCredentials
@@ -164,7 +179,12 @@ class RenewedToken:
     asks_when_refused: bool = False
 
     async def renew(self, hub: kube.Kube, namespace: str) -> None:
-        """Raises ApiError, AccessError."""
+        """Requests a new token from the hub and stores it.
+
+        Raises:
+            ApiError: If a call to the hub or to the silo's cluster fails.
+            AccessError: If a kubeconfig is unusable.
+        """
         text = self.credentials.renewed(await silo_access.request_token(hub, namespace))
         logs.info("the hub gave a new token")
         if self.silo is not None and self.secret:

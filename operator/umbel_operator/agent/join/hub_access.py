@@ -40,8 +40,10 @@ LEFT_SECONDS = 10.0  # how often a removed silo checks for a new bundle
 class HubOptions:
     """The options of ``umbel agent run`` that say how to reach the hub.
 
-    ``kubeconfig``: for a silo that was added by hand. ``bundle``: for a silo that was invited. ``secret``: name of a
-    Secret in the silo's cluster that keeps the access.
+    Attributes:
+        kubeconfig: For a silo that was added by hand.
+        bundle: For a silo that was invited.
+        secret: The name of a Secret in the silo's cluster that stores the access.
     """
 
     kubeconfig: Path | None = None

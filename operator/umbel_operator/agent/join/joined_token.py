@@ -16,7 +16,8 @@ from umbel_operator.tunnel.dial import Entrance
 class JoinedToken:
     """A `TokenSource` for a silo that has joined by invitation.
 
-    ``credentials``: the kubeconfig that the agent's connection to the hub uses.
+    Args:
+        credentials: The kubeconfig that the agent's connection to the hub uses.
     """
 
     refused = "the hub does not accept this silo's token; its join service is asked"

@@ -1,8 +1,8 @@
-"""An agent that has joined takes a new bundle.
+"""Lets an agent that has already joined switch to a new join bundle.
 
-A manifest that is rolled back brings an old bundle, and only the hub can tell it from a new one. So the agent tries it,
-and keeps its membership unless the hub accepts. A silo may be invited again because its keys were stolen, so its
-clients get new keys too. Their state stays.
+Rolling back a manifest restores an old bundle, and only the hub can tell an old bundle from a new bundle. So the agent
+tries the bundle, and keeps its membership unless the hub accepts. A silo may be invited again because its keys were
+stolen, so its clients get new keys too. Their state is kept.
 """
 
 from __future__ import annotations
@@ -45,8 +45,11 @@ async def candidate(store: MembershipStore, bundle: Bundle) -> HubMembership:
 
 
 class BundleFile:
-    """The file of ``--join``, which may be replaced while the agent runs. ``accepted``: the new membership, once the
-    hub has accepted a bundle."""
+    """The file of ``--join``, which may be replaced while the agent runs.
+
+    Attributes:
+        accepted: The new membership, once the hub has accepted a bundle.
+    """
 
     def __init__(self, path: Path | None, membership: HubMembership, store: MembershipStore) -> None:
         self._path = path

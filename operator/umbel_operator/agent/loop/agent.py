@@ -39,7 +39,9 @@ STUCK_SECONDS = 600.0
 class AgentIdentity:
     """The names under which an agent is known at its hub.
 
-    ``namespace``: the silo's namespace at the hub. ``holder``: the name under which the agent holds its Lease.
+    Attributes:
+        namespace: The silo's namespace at the hub.
+        holder: The name under which the agent holds its Lease.
     """
 
     namespace: str
@@ -222,8 +224,12 @@ class Agent:
             await self._remove_orphans(listed)
 
     async def _remove_orphans(self, listed: set[str]) -> None:
-        """Removes clients without a FederatedClient. ``listed``: the names in a complete list from the hub. Clients
-        that the watch has reported since then are kept too."""
+        """Removes clients that have no FederatedClient.
+
+        Args:
+            listed: The names in a complete list from the hub. Clients that the watch has reported since that list are
+                kept too.
+        """
         self._context.approvals.keep_only(listed | self._names_at_hub)
         try:
             names_in_silo = await self._context.backend.known()

@@ -33,8 +33,12 @@ def lease(
     seen: str = "",
     max_clients: int | None = None,
 ) -> dict[str, Any]:
-    """``seen``: the Lease's resource version after this agent's last heartbeat. The API server answers 409 if somebody
-    has written the Lease since."""
+    """Returns the Lease object for one heartbeat.
+
+    Args:
+        seen: The Lease's resource version after this agent's last heartbeat. The API server answers 409 if somebody has
+            written the Lease since.
+    """
     report: dict[str, Any] = {"version": version, "backend": backend, "datasets": sorted(datasets)[:MAX_DATASET_NAMES]}
     if max_clients is not None:
         report["maxClients"] = max_clients

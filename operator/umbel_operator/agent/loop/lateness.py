@@ -53,7 +53,11 @@ class FolderReader:
 
 @dataclass(slots=True)
 class _ContainerLog:
-    """What is known of one container's log. ``read_at``: when the last complete read began."""
+    """What is known of one container's log.
+
+    Attributes:
+        read_at: When the last complete read began.
+    """
 
     read_at: float | None = None
     by_task: dict[str, MissedDeadlines] = field(default_factory=dict)
@@ -133,7 +137,11 @@ class LatenessWatch:
             await self.update(list_clients())
 
     async def update(self, clients: Collection[str]) -> None:
-        """``clients``: the names of those that should take part in rounds now."""
+        """Reads the clients' missed deadlines and updates the metrics.
+
+        Args:
+            clients: The names of the clients that should currently take part in rounds.
+        """
         try:
             missed = await self._reader.read(clients) if clients else {}
         except (OSError, kube.ApiError, AccessError) as error:

@@ -24,8 +24,13 @@ REFUSALS = tuple(reason for reason in policy.WORDS if reason not in (policy.ALLO
 
 @dataclass(frozen=True, slots=True)
 class OpenJob:
-    """A job that has not ended. ``decision``: the reason of the silo's last decision about it. ``expiry``: Unix time
-    when its client's certificate expires; None if it has none, or may not run."""
+    """A job that has not ended.
+
+    Attributes:
+        decision: The reason of the silo's last decision about the job.
+        expiry: The Unix time when the client's certificate expires, or None if the client has no certificate or may not
+            run.
+    """
 
     decision: str
     expiry: float | None = None
@@ -84,7 +89,11 @@ class AgentMetrics:
         self._certificate.set(min((job.expiry for job in jobs if job.expiry is not None), default=0))
 
     def show_missed_deadlines(self, late: Sequence[tuple[str, MissedDeadlines]]) -> None:
-        """Shows for each task the client that has missed the most. ``late``: pairs of a task and one client's count."""
+        """Sets each task's metrics from the client that has missed the most deadlines.
+
+        Args:
+            late: Pairs of a task and one client's missed deadlines.
+        """
         for task in (TRAINING, EVALUATION):
             candidates = (missed for missed_task, missed in late if missed_task == task)
             worst = max(candidates, key=lambda missed: missed.count, default=MissedDeadlines(0, 0, 0.0, None))

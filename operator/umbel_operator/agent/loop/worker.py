@@ -145,10 +145,14 @@ class Worker:
         self._changed.set()
 
     def update(self, obj: kube.Object | None, *, listed: bool = False) -> None:
-        """Stores the FederatedClient as the hub has it now, and wakes the loop. ``obj`` is None if it is gone.
+        """Stores the FederatedClient as the hub has it now, and wakes the loop.
 
-        The agent's own write and older versions are ignored. ``listed``: the object comes from a new list. Then it is
-        accepted even with a lower version, because the hub's storage may have been restored from a backup.
+        The agent's own write and older versions are ignored.
+
+        Args:
+            obj: None if the FederatedClient was deleted.
+            listed: Whether the object comes from a new list. It is then accepted even with a lower version, because the
+                hub's storage may have been restored from a backup.
         """
         if obj is not None and "deletionTimestamp" in obj["metadata"]:
             obj = None
@@ -204,8 +208,16 @@ class Worker:
             pass
 
     async def _reconcile_once(self) -> float | None:
-        """Raises BackendError, which was already reported to the hub, or ApiError or AccessError if a call to the hub
-        fails."""
+        """Observes the client, acts, and reports to the hub.
+
+        Returns:
+            Seconds until the next reconcile, or None to wait for an event.
+
+        Raises:
+            BackendError: If the backend fails. The error was already reported to the hub.
+            ApiError: If a call to the hub fails.
+            AccessError: If the access to the hub is unusable.
+        """
         obj = self._obj
         if obj is None:
             return await self._remove()

@@ -1,7 +1,7 @@
-"""Grants a job with terms its start: debits the dataset's ledger, and then makes the client's `PrivacyFile`.
+"""Allows a job with terms to start: debits the dataset's ledger, and then creates the client's `PrivacyFile`.
 
-The client counts what it has released in its state. With a new state it would count from zero, so a grant holds for
-one state only.
+The client counts in its state what it has released. With a new state it would count from zero, so a grant is valid for
+only one state.
 """
 
 from __future__ import annotations
@@ -39,7 +39,11 @@ POLL_SECONDS = 10.0  # a refused job starts this soon after the administrator ha
 
 @dataclass(frozen=True, slots=True)
 class PrivacyClaim:
-    """A job's claim on the silo. ``state``: see `ManagedClient.state_id`. Pure."""
+    """A job's claim on the silo. Pure.
+
+    Attributes:
+        state: See `ManagedClient.state_id`.
+    """
 
     client: FederatedClient
     terms: JobTerms
@@ -115,7 +119,11 @@ class PrivacyClaim:
 
 
 def job_key(client: str, uid: str) -> str:
-    """Returns the key of a job in `Grants.states`. ``client``: the name of its FederatedClient."""
+    """Returns the key of a job in `Grants.states`.
+
+    Args:
+        client: The name of the job's FederatedClient.
+    """
     return digest([client, uid])
 
 
@@ -127,8 +135,17 @@ async def grant(
     managed: ManagedClient,
     record: AuditRecord | None = None,
 ) -> tuple[Decision, str]:
-    """Applies the ledger to a decision of the policy. Also returns the text of the client's `PrivacyFile`, or "" while
-    it must not start. Raises BackendError. ``record``: gets the debits, and gives back those that a ledger has lost."""
+    """Applies the ledger to a decision of the policy.
+
+    Args:
+        record: The audit record, which receives the debits and restores any debits that a ledger has lost.
+
+    Returns:
+        The decision, and the text of the client's `PrivacyFile`, which is "" while the client must not start.
+
+    Raises:
+        BackendError: If the privacy records cannot be read or written.
+    """
     if decision.reason not in TO_BE_ASKED:
         return decision, ""
     if record is not None and needs_pruned_state(record.known(), client):

@@ -39,7 +39,11 @@ def mark_line_ends(text: str) -> dict[str, str]:
 
 
 def find_hidden_line(marked_query: str, url: str) -> str | None:
-    """Returns the first line of SQL that YAML has joined to a comment. ``marked_query``: from `mark_line_ends`."""
+    """Returns the first line of SQL that YAML has joined to a comment.
+
+    Args:
+        marked_query: The result of `mark_line_ends`.
+    """
     for comment in _find_comments(marked_query, url):
         for line in comment["comment"].split(LINE_END)[1:]:
             if line.strip("; \t") and not line.lstrip().startswith(("--", "#")):

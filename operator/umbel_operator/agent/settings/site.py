@@ -289,7 +289,11 @@ def load(path: Path, backend: BackendName | None = None) -> SiteFile:
 
 
 def check_backend(site: SiteFile, backend: BackendName) -> None:
-    """Raises SiteError for sections that ``backend`` needs and are missing, and for those that it ignores."""
+    """Checks that the site file fits the backend.
+
+    Raises:
+        SiteError: For missing sections that ``backend`` needs, and for sections that it would ignore.
+    """
     pod = backend == "kubernetes"
     contained = pod or (backend == "slurm" and site.slurm is not None and site.slurm.container is not None)
     on_machine = backend == "process" and site.container is not None

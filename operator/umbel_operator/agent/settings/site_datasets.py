@@ -319,7 +319,11 @@ def _claims_with_data(datasets: Mapping[str, SiteDataset]) -> set[str]:
 
 
 def unusable(name: str, dataset: SiteDataset, backend: str, *, contained: bool) -> Iterator[Fault]:
-    """Yields the fields that ``backend`` would ignore. ``contained``: whether its clients run in containers."""
+    """Yields a fault for each field that ``backend`` would ignore.
+
+    Args:
+        contained: Whether the backend's clients run in containers.
+    """
     pod = backend == "kubernetes"
     fault = "is of no use in a pod" if pod else f"is of no use to the backend {backend}"
     for field, value, remedy in _not_for_pods(dataset) if pod else _only_for_pods(dataset, contained):

@@ -1,8 +1,10 @@
-"""Stores requests, answers and series in three documents. The agent writes the first, and only the administrator writes
-the others. Series are apart from the answers, because earlier releases would not read answers that had one.
+"""Stores requests, answers and series in three documents.
 
-Two more texts travel with them, as `values.unrecorded` explains: the agent's receipts with the requests, and the
-decisions that wait for a receipt with the answers and the series.
+The agent writes the requests. Only the administrator writes the answers and the series. Series are stored separately,
+because earlier releases could not read answers that contained a series.
+
+Two more texts are stored with these documents, as `values.unrecorded` explains: the agent's receipts with the requests,
+and the decisions that wait for a receipt with the answers and the series.
 """
 
 from __future__ import annotations
@@ -40,8 +42,9 @@ ADMINISTRATOR = "umbel-administrator"
 class Documents:
     """The stored documents as text. A document that does not exist is "".
 
-    ``approved_images``: the agent's extract of the audit record, for an approver who may not read that.
-    ``until_changed``: which denials apply to only one version; see `answers.ChangeRequest`.
+    Attributes:
+        approved_images: The agent's extract of the audit record, for an approver who may not read the record.
+        until_changed: Which denials apply to only one version of a request. See `answers.ChangeRequest`.
     """
 
     requests: str = ""
@@ -68,8 +71,16 @@ class ApprovalStore(Protocol):
     async def write_answers(
         self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged, *, until_changed: str = ""
     ) -> bool:
-        """Returns False if the document has changed since ``before`` was read. ``document``: ANSWERS or SERIES.
-        ``update`` changes the unrecorded decisions in the same write. ``until_changed`` goes with ANSWERS."""
+        """Writes the answers or the series, unless the document has changed since ``before`` was read.
+
+        Args:
+            document: ANSWERS or SERIES.
+            update: Changes the unrecorded decisions in the same write.
+            until_changed: Stored together with ANSWERS.
+
+        Returns:
+            False if the document has changed.
+        """
         ...
 
     def changes(self) -> AsyncIterator[None]:

@@ -68,8 +68,12 @@ class AuditRecord:
             raise OSError("somebody else keeps writing to it")
 
     async def saved(self, *, read_again: bool = False) -> bool:
-        """Like `save`, but returns whether it has worked, and logs each fault once. ``read_again``: also if no entry
-        waits, because another agent may have written some."""
+        """Saves like `save`, but returns whether saving succeeded, and logs each fault once.
+
+        Args:
+            read_again: Whether to read the record even if no entry is waiting, because another agent may have added
+                entries.
+        """
         try:
             if read_again:
                 async with self._saving:
@@ -149,14 +153,18 @@ def _same(one: Entry, other: Entry) -> bool:
 
 
 def require_intact(record: Chain, store: RecordStore) -> None:
-    """Raises DamagedRecord."""
+    """Checks that the audit record is undamaged.
+
+    Raises:
+        DamagedRecord: If the record has a fault.
+    """
     if record.faults:
         remedy = "restore it from a backup, or keep it as it is and continue with `umbel agent audit --resume`"
         raise DamagedRecord(f"the audit record in {store.where} is damaged: {record.faults[0]}; {remedy}")
 
 
 async def append(store: RecordStore, contents: Iterable[Entry]) -> None:
-    """Raises as `AuditRecord.save`."""
+    """Appends entries to the audit record, and raises the same errors as `AuditRecord.save`."""
     record = AuditRecord(store)
     record.note(*contents)
     await record.save()

@@ -38,7 +38,9 @@ class NoClientState(CliError):
 class ClientChoice:
     """A job's client, as the administrator names it.
 
-    ``uid``: a prefix of the job's. ``image``: of the pod that reads a volume, if not the job's own.
+    Attributes:
+        uid: A prefix of the job's uid.
+        image: The image of the pod that reads a volume, if not the job's own image.
     """
 
     job: str

@@ -71,8 +71,12 @@ class DirectoryError(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class ClientFolder:
-    """The content of one client's folder. ``report``: None until the client has reported the end of the job.
-    ``fault``: why the folder cannot be read now; then the rest is as it was read last."""
+    """The content of one client's folder.
+
+    Attributes:
+        report: None until the client has reported the end of the job.
+        fault: Why the folder cannot be read now. The other fields then have the values that were last read.
+    """
 
     folder: Path
     owner: Owner
@@ -111,7 +115,11 @@ class StateDirectory:
         self._last_read: dict[Path, ClientFolder] = {}
 
     def hold(self) -> None:
-        """Raises DirectoryError."""
+        """Creates the state directory if necessary, and locks it against other agents.
+
+        Raises:
+            DirectoryError: If the directory cannot be used or locked, or another agent is using it.
+        """
         try:
             self._clients.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.path.chmod(0o700)

@@ -24,7 +24,16 @@ NOT_A_FILE = (errno.ENOENT, errno.ELOOP, errno.ENOTDIR, errno.ENXIO)  # it is go
 
 
 def send_files(state: str, folder: str, copies: str, write: Callable[[bytes], object], *, content: bool) -> None:
-    """``folder``, ``copies``: paths below ``state``; see `umbel.common.kept_files`. Raises OSError."""
+    """Writes the stream of files by calling ``write``.
+
+    Args:
+        folder: The working directory, as a path below ``state``. See `umbel.common.kept_files`.
+        copies: The list of copied files, as a path below ``state``. Unchanged copies are skipped.
+        content: Whether to send each file's bytes after its header.
+
+    Raises:
+        OSError: If reading or writing fails.
+    """
     with contextlib.ExitStack() as descriptors:
         root = _open_path(state, folder, descriptors)
         unchanged_copies = _read_lines(_open_path(state, copies, descriptors))

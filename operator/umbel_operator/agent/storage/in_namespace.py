@@ -18,10 +18,11 @@ from umbel_operator.agent.storage.trial_results import ALONE_OF, AloneResult
 
 
 class NamespaceStorage:
-    """A `SiloStorage` in ``namespace``.
+    """A `SiloStorage` in a Kubernetes namespace.
 
-    ``hub_secret``: the Secret with one agent's access to its hub, whose name tells the silo's agents apart. An agent
-    without one runs outside the cluster, and keeps its membership in its ``state_dir``.
+    Args:
+        hub_secret: The Secret with one agent's access to its hub. The Secret's name tells the silo's agents apart. An
+            agent without this Secret runs outside the cluster, and keeps its membership in ``state_dir``.
     """
 
     def __init__(

@@ -28,7 +28,7 @@ class MembershipStore(Protocol):
         ...
 
     async def load(self) -> HubMembership | None:
-        """Raises JoinError, ApiError."""
+        """Returns the stored membership, or None if there is none. Raises JoinError or ApiError."""
         ...
 
     async def save(self, membership: HubMembership) -> None:
@@ -36,7 +36,7 @@ class MembershipStore(Protocol):
         ...
 
     async def clear(self) -> None:
-        """Raises JoinError or ApiError."""
+        """Removes the stored membership. Raises JoinError or ApiError."""
         ...
 
     def candidate(self) -> MembershipStore:

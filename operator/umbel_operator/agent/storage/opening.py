@@ -32,8 +32,15 @@ async def open_storage(
     namespace: str,
     hub_secret: str = "",
 ) -> AsyncIterator[FolderStorage | NamespaceStorage]:
-    """Yields the `SiloStorage` of this backend. ``connect``: to the silo's cluster, if it has one. ``namespace``: ""
-    for that of the connection. Raises AccessError."""
+    """Yields the `SiloStorage` of this backend.
+
+    Args:
+        connect: Connects to the silo's cluster, if the silo has a cluster.
+        namespace: The agent's namespace, or "" for the namespace of the connection.
+
+    Raises:
+        AccessError: If the access to the cluster is unusable.
+    """
     if backend != "kubernetes":
         yield choose_storage(site, state_dir)
         return

@@ -1,6 +1,7 @@
-"""Keeps the metrics of each trial that was run with --share, and finds those that fit a job.
+"""Stores the metrics of each trial that was run with --share, and finds the trials that match a job.
 
-The agent checks all that a job's terms tell. Only the client can read the data, so it compares their digest.
+The agent checks everything that a job's terms specify. Only the client can read the data, so the client compares the
+data's digest.
 """
 
 from __future__ import annotations
@@ -35,8 +36,9 @@ ONLY_LAST_ROUND = (
 class SharedTrial(BaseModel, frozen=True):
     """A trial that jobs may be compared with.
 
-    ``min_examples``: the threshold by which the trial has judged what a table by silo would withhold.
-    ``extremes``: for the baseline BestAlone; None if the trial or its agent was of Umbel 0.7.
+    Attributes:
+        min_examples: The threshold that the trial used to decide what a per-silo table would withhold.
+        extremes: The values for the baseline BestAlone, or None if the trial or its agent ran Umbel 0.7.
     """
 
     job: str

@@ -1,7 +1,7 @@
-"""Keeps the model of the latest whole trial for each job's name: in the state directory, or on a claim.
+"""Keeps the model of the latest full trial for each job name, in the state directory or on a volume claim.
 
-Each model is stored under its trial's name, and these names sort by time. An earlier model goes only when a later one
-is complete, so a trial that fails costs no model.
+Each model is stored under its trial's name, and these names sort by time. An earlier model is deleted only when a later
+model is complete, so a failed trial loses no model.
 """
 
 from __future__ import annotations
@@ -34,8 +34,17 @@ class TrialModels(Protocol):
     """The models that trials have left under one job's name."""
 
     async def copy(self, file: str, into: BinaryIO, image: str = "") -> int | None:
-        """Copies the latest model or its record, and returns its size; None if there is no model. ``image``: of a pod
-        that reads it, if not the trial's own. Raises CliError if that pod does not start."""
+        """Copies the latest model or its record.
+
+        Args:
+            image: The image of the pod that reads the file, if not the trial's own image.
+
+        Returns:
+            The size of the file, or None if there is no model.
+
+        Raises:
+            CliError: If that pod does not start.
+        """
         ...
 
     async def remove(self) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps the metrics of a silo's last whole training alone for each job's name, apart from any job's state."""
+"""Keeps the metrics of the silo's latest full local training for each job name, separately from any job's state."""
 
 from __future__ import annotations
 
@@ -13,9 +13,13 @@ ALONE_OF = f"{names.PREFIX}/trained-alone"  # a label of the Secrets, with the s
 
 
 class TrainedAlone(BaseModel, frozen=True):
-    """What was trained, and its metrics by round. ``client``: the module, or the script with its arguments.
+    """What a silo has trained alone, and the metrics by round.
 
-    ``setup``, and ``examples`` of the last evaluation, are missing if the command or the image was older than 0.7.
+    ``setup`` and ``examples`` are missing if the command or the image was older than 0.7.
+
+    Attributes:
+        client: The module, or the script with its arguments.
+        examples: The number of examples in the last evaluation.
     """
 
     time: str

@@ -146,7 +146,11 @@ def _why_failed(status: Object) -> str:
 
 
 def _why_waiting(trial: Trial, status: Object, state: Object) -> str:
-    """Raises CliError if waiting will not help."""
+    """Returns why the trial's pod is not scheduled yet, or "".
+
+    Raises:
+        CliError: If waiting will not help.
+    """
     waiting = probe_waiting(status) or state.get("waiting") or {}
     if waiting.get("reason") in diagnosis.PULLING:
         remedy = "the job's author has to push it, or you have to set pods.imagePullSecrets"

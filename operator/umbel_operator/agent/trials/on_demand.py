@@ -89,8 +89,14 @@ async def _on_snapshot(
 
 
 async def check_sources(site: SiteFile, cluster: Namespace | None = None) -> list[tuple[str, str]]:
-    """Checks that each table has rows to read, and runs each query for a few of them. Returns what was checked, with
-    its fault or "". ``cluster``: None if no agent is installed there, or the silo has none."""
+    """Checks that each table has rows to read, and runs each query for a few rows.
+
+    Args:
+        cluster: None if the silo has no cluster, or no agent is installed there.
+
+    Returns:
+        Pairs of what was checked and its fault, which is "" if the check passed.
+    """
     results = []
     for name, dataset in site.datasets.items():
         # A client's own code may read a table that it finds through a volume or a variable.

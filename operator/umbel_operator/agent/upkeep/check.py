@@ -56,8 +56,11 @@ PROBE_SECONDS = 3.0
 class CheckedAgent:
     """Where an agent keeps its access to the hub: in ``folder``, or in a ``secret`` of its ``cluster``.
 
-    A silo that was added by hand has a kubeconfig, in ``given_file`` or ``given_secret``. ``has_run``: whether the
-    agent has been started, so that the hub should hear it. ``pods``: the labels of its pod from the chart.
+    A silo that was added by hand has a kubeconfig, in ``given_file`` or ``given_secret``.
+
+    Attributes:
+        has_run: Whether the agent has been started, so that the hub should receive its heartbeats.
+        pods: The labels that the chart gives the agent's pod.
     """
 
     site: SiteFile
@@ -209,7 +212,13 @@ async def _check_at_hub(agent: CheckedAgent, hub_credentials: HubCredentials) ->
 
 
 async def _agent_fault(agent: CheckedAgent, last_beat: str) -> str:
-    """The agent may have other settings than this command. ``last_beat``: the time of its last heartbeat, or ""."""
+    """Returns why the hub receives no heartbeats from the agent, or "" if it does.
+
+    The agent may have different settings than this command.
+
+    Args:
+        last_beat: The time of the agent's last heartbeat, or "".
+    """
     refused_at = await password_guard.refusal_of_agent(agent.store.proxy_notes())
     if refused_at is not None:
         remedy = "start the agent with the right one"

@@ -1,4 +1,4 @@
-"""Waits until the hub has heard an agent that was just started on this machine."""
+"""Waits until the hub has received a heartbeat from an agent that was just started on this machine."""
 
 from __future__ import annotations
 
@@ -26,10 +26,15 @@ POLL_SECONDS = 1.0
 async def await_first_heartbeat(
     state_dir: Path, kubeconfig: Path | None, since: float, is_running: Callable[[], bool]
 ) -> str:
-    """Returns "" once the hub has a heartbeat from after ``since``, or else what has gone wrong.
+    """Waits until the hub has a heartbeat from after ``since``.
 
-    ``kubeconfig``: that of a silo which was added by hand. A heartbeat has the time of the agent's clock, which is
-    this machine's.
+    A heartbeat carries the time of the agent's clock, which is this machine's clock.
+
+    Args:
+        kubeconfig: The kubeconfig of a silo that was added by hand.
+
+    Returns:
+        "" on success, or else what went wrong.
     """
     store = FileStore(state_dir)
     password_guard.install(store.proxy_notes())

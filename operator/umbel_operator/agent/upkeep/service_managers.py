@@ -28,9 +28,10 @@ class ServiceError(UmbelError):
 
 
 class ServiceManager(Protocol):
-    """What keeps one agent running. Its methods raise ServiceError or OSError.
+    """Keeps one agent running. The methods raise ServiceError or OSError.
 
-    ``file``: the unit or the script, which has to be written before `start`.
+    Attributes:
+        file: The unit file or script, which must be written before `start` is called.
     """
 
     file: Path
@@ -41,7 +42,11 @@ class ServiceManager(Protocol):
         ...
 
     def check(self) -> None:
-        """Raises ServiceError if this user cannot have such a service here. Changes nothing."""
+        """Checks that this user can have such a service on this machine. Changes nothing.
+
+        Raises:
+            ServiceError: If the user cannot.
+        """
         ...
 
     def start(self) -> None:

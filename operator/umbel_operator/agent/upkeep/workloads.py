@@ -47,8 +47,14 @@ class Workloads(Protocol):
         ...
 
     async def run_trial(self, trial: Trial, entry: Entry, has_model: Callable[[], bool]) -> TrialEnd:
-        """Writes ``entry`` into the audit record, and then runs the trial. ``has_model``: whether its output has
-        announced a model. Raises CliError, EngineError or BatchError."""
+        """Writes ``entry`` into the audit record, and then runs the trial.
+
+        Args:
+            has_model: Returns whether the trial's output has announced a model.
+
+        Raises:
+            CliError, EngineError, BatchError: If the trial cannot be run.
+        """
         ...
 
     async def latest_confinement(self, request: ApprovalRequest, *, exists: bool) -> str:

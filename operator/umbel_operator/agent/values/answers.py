@@ -17,7 +17,10 @@ Verdict = Literal["Approved", "Denied"]
 class ApprovalAnswer:
     """An administrator's approval or denial of one request.
 
-    ``by``: a user of the silo. ``at``: RFC 3339. ``note``: the administrator's own words, which stay in the silo.
+    Attributes:
+        by: The user in the silo who answered.
+        at: The time of the answer, in RFC 3339 format.
+        note: The administrator's own comment, which stays in the silo.
     """
 
     fingerprint: str

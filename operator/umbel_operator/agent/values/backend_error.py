@@ -1,4 +1,4 @@
-"""The error of a backend, or of a store, as the hub may hear of it."""
+"""The error of a backend or a store, in a form that may be reported to the hub."""
 
 from __future__ import annotations
 
@@ -9,9 +9,14 @@ TROUBLE_SECONDS = 20.0
 
 
 class BackendError(UmbelError):
-    """A backend could not do what it was told. ``reason``: a constant for the hub. ``message``: also for the hub, so it
-    must not reveal anything about the silo; the cause is in the agent's log. ``patience``: seconds in which the trouble
-    may pass by itself before the hub is told."""
+    """Raised when a backend could not carry out an action.
+
+    Attributes:
+        reason: A constant that is reported to the hub.
+        message: Also reported to the hub, so it must not reveal anything about the silo. The cause is in the agent's
+            log.
+        patience: Seconds to wait for the problem to resolve itself before it is reported to the hub.
+    """
 
     def __init__(self, reason: str, message: str, *, temporary: bool, patience: float = TROUBLE_SECONDS) -> None:
         super().__init__(message)

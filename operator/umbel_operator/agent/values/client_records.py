@@ -14,8 +14,11 @@ UID_CHARACTERS = 36  # the length of a uid in Kubernetes
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The client and the job that a folder belongs to. ``retained``: the FederatedClient is gone, and the state
-    stays."""
+    """The client and the job that a folder belongs to.
+
+    Attributes:
+        retained: Whether the state is kept although the FederatedClient was deleted.
+    """
 
     client: str
     job: str
@@ -53,14 +56,20 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class ClientStart:
-    """One start of a client. It is recorded before it happens. A client with another token than the recorded one must
-    not run.
+    """One start of a client, which is recorded before it happens.
 
-    ``number``: counts the starts from 1. ``digest``: a hash of the command and its settings. ``failures``: failed
-    starts in a row before this one. ``last``: exit code of the start before. ``stopping``: Unix time since when the
-    client is meant to end. ``job``: the scheduler's id of its job, once it is known. ``refused``, ``words``: reason and
-    message if a scheduler refuses the job. ``cancelled``: when the job was last cancelled, although the client may have
-    had work to send.
+    A client whose token differs from the recorded token must not run.
+
+    Attributes:
+        number: Counts the starts from 1.
+        digest: A hash of the command and its settings.
+        failures: The number of consecutive failed starts before this start.
+        last: The exit code of the previous start.
+        stopping: The Unix time since which the client is meant to stop.
+        job: The scheduler's ID of the client's job, once it is known.
+        refused: The reason, if the scheduler refuses the job.
+        words: The message, if the scheduler refuses the job.
+        cancelled: When the job was last cancelled, although the client may have had work to send.
     """
 
     token: str

@@ -90,10 +90,14 @@ class FederatedClient:
 
 
 def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedClient:
-    """Raises ValueError if fields are missing or have values that this version does not know.
+    """Parses a FederatedClient object from the hub.
 
-    ``algorithms``: the patterns of the site's policy. Another algorithm is left out and not refused, because it may run
-    at the server alone.
+    Args:
+        algorithms: The algorithm patterns of the site's policy. An algorithm that matches no pattern is left out
+            instead of refused, because it may run only on the server.
+
+    Raises:
+        ValueError: If fields are missing, or have values that this version does not know.
     """
     checked = client_schema.checked(obj)
     spec = checked.spec

@@ -30,7 +30,11 @@ def new_key() -> bytes:
 
 
 def load_key(pem: bytes) -> PrivateKey:
-    """Raises ValueError."""
+    """Parses an unencrypted ECDSA private key.
+
+    Raises:
+        ValueError: If ``pem`` is not such a key.
+    """
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except TypeError as error:

@@ -26,10 +26,11 @@ GAVE_UP = {  # the reason and the message of the condition Ready
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """A backend's explanation of why a client runs or does not.
+    """A backend's explanation of why a client is or is not running.
 
-    ``again``: seconds after which it may change without any event. ``failure``: set if the client has given up, or
-    was killed for its memory.
+    Attributes:
+        again: Seconds after which the diagnosis may change without any event.
+        failure: Set if the client has given up, or was killed for using too much memory.
     """
 
     ready: Condition
@@ -46,7 +47,11 @@ def not_ready(reason: str, message: str, again: float | None = None) -> Diagnosi
 
 
 def failed(reason: str, message: str, why: str) -> Diagnosis:
-    """``why``: the reason of a `Failure`."""
+    """Returns the diagnosis of a client that has failed.
+
+    Args:
+        why: The reason of the `Failure`.
+    """
     return Diagnosis(not_ready(reason, message).ready, failure=Failure(why))
 
 

@@ -12,8 +12,10 @@ Object = dict[str, Any]
 class ClientPlan:
     """The result of reconciling one client.
 
-    ``actions``: what the backend is to do, in order. ``status``: the whole status to report to the hub; None if it has
-    not changed. ``again``: seconds until the next reconcile, if nothing changes.
+    Attributes:
+        actions: What the backend is to do, in order.
+        status: The whole status to report to the hub, or None if the status has not changed.
+        again: Seconds until the next reconcile, if nothing changes.
     """
 
     actions: tuple[object, ...] = ()
@@ -27,8 +29,11 @@ class ClientPlan:
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """The times that only the running agent knows, because they are not stored. ``finished_since``: when it first saw
-    that the job has ended."""
+    """The times that only the running agent knows, because they are not stored.
+
+    Attributes:
+        finished_since: When the agent first saw that the job had ended.
+    """
 
     now: float
     finished_since: float | None = None

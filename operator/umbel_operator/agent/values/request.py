@@ -137,7 +137,11 @@ def requests_text(requests: Mapping[str, ApprovalRequest]) -> str:
 
 
 def read_requests(text: str) -> dict[str, ApprovalRequest]:
-    """Raises ValueError if an agent of another version wrote the text."""
+    """Parses the stored requests, and returns them by name.
+
+    Raises:
+        ValueError: If an agent of another version wrote the text.
+    """
     try:
         requests = [ApprovalRequest(**entry) for entry in json.loads(text or "[]")]
     except (TypeError, RecursionError) as error:

@@ -20,13 +20,18 @@ DETAILS_FILE = "details.json"
 
 @dataclass(frozen=True, slots=True)
 class SnapshotRequest:
-    """What the program is to do in its working directory.
+    """What the snapshot program is to do in its working directory.
 
-    ``outcome_file``: where it answers. ``while_exists``: a file whose removal ends it. ``max_rows`` and
-    ``expected_columns`` are set only by a check. ``refusal``: why the query must not be run, if so.
-    ``unclear_logins``: as in the last attempt's `SnapshotFault`. ``is_in_pod``: a pod has only one message, so the
-    outcome includes its details. Otherwise they go into `DETAILS_FILE`. ``has_time_zone``: the dataset's table sets
-    `timeZone`, so instants need their offsets.
+    Attributes:
+        outcome_file: The file to which the program writes its outcome.
+        while_exists: A file whose removal stops the program.
+        max_rows: Set only by a check.
+        expected_columns: Set only by a check.
+        refusal: Why the query must not be run, or "".
+        unclear_logins: The count from the last attempt's `SnapshotFault`.
+        is_in_pod: Whether the program runs in a pod. A pod has only one message, so the outcome then includes its
+            details. Otherwise the details go into `DETAILS_FILE`.
+        has_time_zone: Whether the dataset's table sets `timeZone`, so that timestamps need their offsets.
     """
 
     url: str
@@ -50,8 +55,13 @@ class SnapshotRequest:
 
 @dataclass(frozen=True, slots=True)
 class TakenSnapshot:
-    """A complete snapshot. ``digest`` covers the columns' names, and the values in their order. ``taken_at``: when its
-    query began. ``types``: a letter of `snapshot_types` for each column; none if Umbel 0.7.0 has taken it."""
+    """A complete snapshot.
+
+    Attributes:
+        digest: A hash of the column names, and of the values in their order.
+        taken_at: When the snapshot's query began.
+        types: A letter of `snapshot_types` for each column. Empty if Umbel 0.7.0 took the snapshot.
+    """
 
     file: str
     digest: str
@@ -63,9 +73,12 @@ class TakenSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFault:
-    """Why there is no snapshot. ``message`` is for the silo's administrator alone, since it quotes the database.
+    """Why there is no snapshot.
 
-    ``is_unclear``: a login has failed, and no code tells whether that passes. ``unclear_logins`` counts such attempts.
+    Attributes:
+        message: Only for the silo's administrator, since it quotes the database.
+        is_unclear: Whether a login has failed without an error code that tells if the failure is temporary.
+        unclear_logins: The number of such failed logins.
     """
 
     message: str

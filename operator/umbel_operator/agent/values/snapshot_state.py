@@ -23,8 +23,9 @@ AGENT_RUN = secrets.token_hex(4)  # tells this process's attempts from those of 
 class SnapshotState:
     """The latest attempt to take a snapshot of ``dataset``.
 
-    ``agent_run``: the `AGENT_RUN` that has started it; "" if there was none. While it ``is_running``, ``outcome`` is
-    the fault of the attempt before it, or the reason why its pod waits.
+    Attributes:
+        agent_run: The `AGENT_RUN` that started the attempt, or "" if there was no attempt.
+        outcome: While ``is_running``, the fault of the previous attempt, or the reason why the pod is waiting.
     """
 
     dataset: str
@@ -63,7 +64,11 @@ def database_of(site: SiteFile, dataset: str) -> Database | None:
 
 
 def request_for(dataset: SiteDataset, earlier: SnapshotFault | None = None) -> SnapshotRequest:
-    """Only the site file enters the request, and nothing of a job. ``earlier``: this agent's last fault."""
+    """Returns the snapshot request for a dataset. The request depends only on the site file, never on a job.
+
+    Args:
+        earlier: This agent's last fault.
+    """
     database = dataset.database
     assert database is not None
     password_file = database.password.file if database.password else None
@@ -77,8 +82,13 @@ def request_for(dataset: SiteDataset, earlier: SnapshotFault | None = None) -> S
 
 
 def with_snapshot(site: SiteFile, dataset: str, snapshot: TakenSnapshot, **location: str) -> SiteFile:
-    """Returns the site file in which the dataset is the snapshot's file, so that nothing which starts a job's code
-    knows of the database. ``location``: its `path`, or its `volume_claim` and `sub_path`."""
+    """Returns a copy of the site file in which the dataset is the snapshot's file.
+
+    As a result, nothing that starts a job's code knows of the database.
+
+    Args:
+        **location: The snapshot's `path`, or its `volume_claim` and `sub_path`.
+    """
     settings = site.datasets[dataset]
     variables = {**settings.env, SNAPSHOT_VARIABLE: snapshot.digest}
     if snapshot.types:

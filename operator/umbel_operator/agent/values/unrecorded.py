@@ -22,8 +22,11 @@ from umbel_operator.digest import digest
 class SiloDecision(BaseModel, frozen=True):
     """An approval or a denial of the request with this ``name``, or the approval or revocation of a ``series``.
 
-    ``key`` tells it from an equal decision in the same second. ``namespace`` to ``image``: of the job, or of the
-    series' first job; "" if its request is gone, or has changed since the answer.
+    The fields from ``namespace`` to ``image`` describe the job, or the first job of the series. They are "" if the
+    job's request is gone, or has changed since the answer.
+
+    Attributes:
+        key: Distinguishes this decision from an equal decision in the same second.
     """
 
     key: str
@@ -44,7 +47,11 @@ class SiloDecision(BaseModel, frozen=True):
 
     @classmethod
     def of(cls, name: str, answer: ApprovalAnswer, request: ApprovalRequest | None, nonce: str = "") -> SiloDecision:
-        """``nonce``: differs for each command."""
+        """Returns the decision that records an answer to a request.
+
+        Args:
+            nonce: A value that is unique to each run of a command.
+        """
         is_as_answered = request is not None and request.fingerprint == answer.fingerprint
         about = ("namespace", "job", "uid", "dataset", "image") if is_as_answered else ()
         return cls(

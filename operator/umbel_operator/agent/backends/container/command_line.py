@@ -45,10 +45,12 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Abilities:
-    """What an engine can do for the agent's user.
+    """What a container engine can do for the agent's user.
 
-    ``rootless``: the engine runs without root. ``limits``: those that it accepts, of cpu and memory; only the probe
-    tells whether they apply. ``keeps_groups``: it can give a container the user's supplementary groups.
+    Attributes:
+        rootless: Whether the engine runs without root.
+        limits: Which of the cpu and memory limits the engine accepts. Only the probe tells whether they are enforced.
+        keeps_groups: Whether the engine can give a container the user's supplementary groups.
     """
 
     kind: Kind
@@ -107,9 +109,14 @@ def run_command(
     gpus: Gpus,
     emptied: Sequence[str] = (),
 ) -> list[str]:
-    """Returns the line that runs ``command`` in the container, in the foreground. The site's options come last, so that
-    they prevail. ``identifier``: the value of the label by which the container is found again. ``emptied``: variables
-    that the engine must not pass on."""
+    """Returns the command line that runs ``command`` in the container, in the foreground.
+
+    The site's options come last, so that they take precedence.
+
+    Args:
+        identifier: The value of the label by which the container is found again.
+        emptied: Environment variables that the engine must not pass on.
+    """
     common_options = [
         *map(_mount_option, spec.mounts),
         *_limit_options(spec, engine),

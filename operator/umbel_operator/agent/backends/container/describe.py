@@ -66,7 +66,11 @@ def describe_container(client: FederatedClient, site: SiteFile, folder: Path, co
 def describe_client(
     client: FederatedClient, site: SiteFile, folder: Path, server: ServerAddress, earlier_state: Path | None
 ) -> ContainerSpec:
-    """``earlier_state``: that of the job which this one continues."""
+    """Returns the container spec for a job's client.
+
+    Args:
+        earlier_state: The state folder of the job that this job continues.
+    """
     process = site.process
     assert process is not None
     at_relay = routes.through_outlet(server, RELAY)

@@ -44,13 +44,21 @@ def identifier_of(folder: Path) -> str:
 
 
 def require_program(program: str) -> None:
-    """Raises EngineError."""
+    """Checks that the engine's program can be run.
+
+    Raises:
+        EngineError: If the program is missing or not executable.
+    """
     if shutil.which(program) is None:
         raise EngineError(f"{FIELD}: {program} cannot be run here; install it, or give its absolute path")
 
 
 def ask_abilities(program: str) -> Abilities:
-    """Raises EngineError."""
+    """Asks the engine what it can do for the agent's user.
+
+    Raises:
+        EngineError: If the engine is missing, fails or is not recognized, or if Apptainer would run as root.
+    """
     require_program(program)
     if kind_of(program) == "apptainer":
         if os.geteuid() == 0:

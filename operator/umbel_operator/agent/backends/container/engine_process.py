@@ -14,7 +14,11 @@ DRAIN_SECONDS = 5.0  # a helper of the engine may keep the pipe open
 
 
 class EngineProcess:
-    """Holds back the command's standard error until `show_errors` is called. ``is_quiet``: drops its other output."""
+    """A running engine command whose standard error is held back until `show_errors` is called.
+
+    Args:
+        is_quiet: Whether to discard the command's standard output.
+    """
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str], *, is_quiet: bool) -> None:
         output = subprocess.DEVNULL if is_quiet else None

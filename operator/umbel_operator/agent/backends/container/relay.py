@@ -83,7 +83,12 @@ class Relay:
             received += more
 
     def _connect(self) -> socket.socket:
-        """Raises OSError, or ProxyError for an invalid variable."""
+        """Connects to the job's server, through a proxy if one applies.
+
+        Raises:
+            OSError: If the connection fails.
+            ProxyError: If a proxy variable is invalid.
+        """
         route = self._route
         proxy = proxies.proxy_for(route.host, route.port, route.proxies)
         if proxy is None:

@@ -73,9 +73,11 @@ def command(folder: Path, *, ends_with_caller: bool = False) -> list[str]:
 
 
 class Runner:
-    """Runs one container from outside it. If the spec has no command, it is only probed.
+    """Runs one container from outside it. If the spec has no command, the container is only probed.
 
-    ``parent``: the process whose end also ends the container; None if it is to outlive everyone.
+    Args:
+        parent: The ID of the process whose exit also stops the container, or None if the container is to outlive all
+            other processes.
     """
 
     def __init__(self, folder: Path, parent: int | None) -> None:

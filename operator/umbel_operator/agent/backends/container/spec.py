@@ -29,9 +29,10 @@ class Mount(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The only way out of a container: to ``host``, for TLS connections that ask for the server ``name``.
+    """The only route out of a container. It leads to ``host``, for TLS connections that ask for the server ``name``.
 
-    ``proxies``: the site file's variables that choose a proxy.
+    Attributes:
+        proxies: The site file's variables that select a proxy.
     """
 
     host: str
@@ -42,12 +43,16 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class ContainerSpec:
-    """One container, whatever its engine.
+    """The description of one container, independent of its engine.
 
-    ``options``: the site's own, for the engine. ``secrets``: the files that hold the values of further variables.
-    ``gpus``: their number by the name of their resource. ``cpus``, ``memory``: 0 means no limit.
-    ``allowed_gpus``: those that the site lets jobs use; none means all. ``data_paths``: where the container has the
-    read-only files of the ``dataset``.
+    Attributes:
+        secrets: The files that hold the values of additional environment variables.
+        options: The site's own options for the engine.
+        cpus: The CPU limit, or 0 for no limit.
+        memory: The memory limit, or 0 for no limit.
+        gpus: The number of GPUs, by resource name.
+        allowed_gpus: The GPUs that the site lets jobs use. Empty means all.
+        data_paths: The paths in the container of the read-only files of ``dataset``.
     """
 
     program: str

@@ -56,9 +56,14 @@ T = TypeVar("T")
 class KubernetesBackend:
     """The backend that runs each client as a Deployment.
 
-    ``namespace``: where all objects are made. Several agents may share it. Each sees only the objects of its silo, and
-    removes none that are labelled with another hub. ``hub_secret``: the Secret with the agent's access to its hub, if
-    there is one. ``hub``: the value of the label, once it is known. ``image``: the agent's own, if it is known.
+    Args:
+        namespace: The namespace in which all objects are created. Several agents may share it. Each agent sees only the
+            objects of its silo, and never removes an object that is labelled with another hub.
+        hub_secret: The Secret with the agent's access to its hub, if there is one.
+        image: The agent's own image, if known.
+
+    Attributes:
+        hub: The value of the hub label, once it is known.
     """
 
     name = "kubernetes"
@@ -232,7 +237,11 @@ class KubernetesBackend:
                 logs.info("labelled", kind=kind, name=name)
 
     async def _check_owner(self, obj: Object) -> None:
-        """Raises BackendError if somebody else has an object of this name. It is never written."""
+        """Checks that no object of this name belongs to somebody else. Such an object is never overwritten.
+
+        Raises:
+            BackendError: If the name is taken.
+        """
         kind = obj["kind"]
         name = obj["metadata"]["name"]
         labels = await self._api.labels(KINDS[kind], name, self._namespace)

@@ -1,6 +1,7 @@
 """The snapshot of one client in the silo's cluster, and the actions that it needs. Pure.
 
-Its claim is made first and deleted last. Once its pod has answered, the outcome is noted on the claim and the pod goes.
+The snapshot's volume claim is created first and deleted last. Once the snapshot's pod has answered, the outcome is
+recorded on the claim and the pod is deleted.
 """
 
 from __future__ import annotations
@@ -28,8 +29,11 @@ CLAIM = "PersistentVolumeClaim"
 
 
 class ClientSnapshot:
-    """The snapshot for a client whose dataset is a database. ``objects``: the claims, pods and NetworkPolicies of all
-    snapshots under the client's name."""
+    """The snapshot for a client whose dataset is a database.
+
+    Args:
+        objects: The claims, pods and NetworkPolicies of all snapshots under the client's name.
+    """
 
     def __init__(
         self,

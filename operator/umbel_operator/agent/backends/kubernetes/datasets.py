@@ -36,7 +36,11 @@ def mounts(dataset: SiteDataset) -> Iterator[Object]:
 
 
 def environment(dataset: SiteDataset, plain: Mapping[str, str]) -> list[Object]:
-    """Returns a container's `env`. ``plain``: the variables that the dataset's are merged into."""
+    """Returns a container's `env`.
+
+    Args:
+        plain: The variables into which the dataset's variables are merged.
+    """
     sources: dict[str, Object] = {name: {"value": value} for name, value in {**plain, **dataset.env}.items()}
     for one in dataset.secret_env:
         sources[one.name] = {"valueFrom": {"secretKeyRef": {"name": one.secret, "key": one.key or one.name}}}

@@ -54,8 +54,12 @@ def diagnose(
     now: float,
     shares_exceptions: bool = False,
 ) -> Diagnosis:
-    """``unbound``: names of the volumes that are not bound. ``pending_seconds``: for how long no container has run, as
-    far as it was observed."""
+    """Explains from a client's pods why the client is or is not running.
+
+    Args:
+        unbound: The names of the volumes that are not bound.
+        pending_seconds: How long no container has run, as far as the agent has observed.
+    """
     pod = newest(pods)
     # The exit code of a pod that was evicted or deleted is no crash. What matters is why it has no successor.
     if pod is None or ("deletionTimestamp" in pod["metadata"] and not running([pod])):

@@ -41,8 +41,12 @@ DNS_PORTS = (53, 5353)
 
 @dataclass(frozen=True, slots=True)
 class Outlet:
-    """The Service of the silo's outlet. Clients get its ``host``, an IP address, because they may not use DNS.
-    ``pods``: the labels of its pods, which listen at the same ``port``."""
+    """The Service of the silo's outlet.
+
+    Attributes:
+        host: The Service's IP address. Clients get an address because they may not use DNS.
+        pods: The labels of the outlet's pods, which listen on the same ``port``.
+    """
 
     host: str
     port: int

@@ -39,13 +39,16 @@ OUTLET_SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class ClusterObjects:
-    """The Kubernetes objects of one client, including those that earlier jobs of its name have left.
+    """The Kubernetes objects of one client, including objects left by earlier jobs of the same name.
 
-    ``dataset_volume``: the volume claim that the site file names for the client's dataset; None if it does not exist.
-    ``secret_missing``: whether a Secret of the dataset, or a key in it, does not exist. ``earlier_volume``: the claim
-    with the state of the job that this one continues. ``watched_rounds``: `rounds_until_stopped` of the pods as the
-    watch has last shown them; they may be gone. ``outlet``: the one that the site file names, if it exists.
-    ``snapshots``: the claims, pods and NetworkPolicies of its snapshots.
+    Attributes:
+        dataset_volume: The volume claim that the site file names for the client's dataset, or None if it does not
+            exist.
+        secret_missing: Whether a Secret of the dataset, or a key in that Secret, does not exist.
+        earlier_volume: The claim with the state of the job that this job continues.
+        watched_rounds: The `rounds_until_stopped` of the pods as the watch last showed them. The pods may be gone.
+        outlet: The outlet that the site file names, if it exists.
+        snapshots: The claims, pods and NetworkPolicies of the client's snapshots.
     """
 
     deployments: tuple[Object, ...] = ()
@@ -81,8 +84,10 @@ class ClusterObjects:
 class PodClient:
     """A `ManagedClient` that runs in a pod.
 
-    ``client``: None if the FederatedClient is gone. ``namespace``: where all objects are made. ``image``: the agent's
-    own, if it is known.
+    Args:
+        client: None if the FederatedClient was deleted.
+        namespace: The namespace in which all objects are created.
+        image: The agent's own image, if known.
     """
 
     def __init__(

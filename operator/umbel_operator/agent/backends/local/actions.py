@@ -87,7 +87,11 @@ class Remove:
 
 @dataclass(frozen=True, slots=True)
 class StartSnapshot:
-    """An action that starts the query of a dataset. ``earlier``: the fault for which it is repeated."""
+    """An action that starts the query of a dataset.
+
+    Attributes:
+        earlier: The fault of the previous attempt, if this is a retry.
+    """
 
     folder: Path
     dataset: str

@@ -36,10 +36,15 @@ def arguments(
     *,
     reads_secrets: bool = True,
 ) -> list[str]:
-    """Returns the arguments of ``umbel``. ``folder``, ``data``: the client's folder and its dataset, as the client
-    sees them. ``grace``: seconds from TERM to KILL, most of which the client may use to send its work.
-    ``report``: the file in the folder to which the client reports the end of the job. ``reads_secrets``: the client
-    itself reads the files of the dataset's `secretEnv`."""
+    """Returns the arguments of the ``umbel`` command that runs the client.
+
+    Args:
+        folder: The client's folder, as the client sees it.
+        data: The path of the dataset, as the client sees it.
+        grace: Seconds from TERM to KILL, most of which the client may use to send its work.
+        report: The file in the folder to which the client reports the end of the job.
+        reads_secrets: Whether the client itself reads the files of the dataset's `secretEnv`.
+    """
     weight = site.datasets[client.dataset].weight
     options = {
         "--server": server.url,

@@ -40,8 +40,10 @@ from umbel_operator.agent.values.snapshot_state import (
 class FolderClient(ABC):
     """A `ManagedClient` whose key and state are in a folder: the base class for processes and Slurm jobs.
 
-    ``client``: None if the FederatedClient is gone. ``folders``: those of this client, also of earlier jobs with its
-    name. ``home``: the folder for the present job, which may not exist yet.
+    Args:
+        client: None if the FederatedClient was deleted.
+        folders: This client's folders, including the folders of earlier jobs of the same name.
+        home: The folder for the current job, which may not exist yet.
     """
 
     def __init__(

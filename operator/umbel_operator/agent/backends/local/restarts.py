@@ -1,4 +1,4 @@
-"""Decides when a client that ended is started again: after growing pauses, as Kubernetes does it. Pure."""
+"""Decides when to restart a client that has exited, with exponential backoff as in Kubernetes. Pure."""
 
 from __future__ import annotations
 
@@ -14,14 +14,22 @@ STEADY_SECONDS = 600.0  # earlier failures are forgotten once the client has bee
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """The next start. ``failures``: the number of failures in a row, including the last one."""
+    """The next start of a client.
+
+    Attributes:
+        failures: The number of consecutive failures, including the latest.
+    """
 
     at: float
     failures: int
 
 
 def next_start(start: ClientStart, code: int | None, ended: float) -> Restart:
-    """``code``: the exit code; None if it is not known."""
+    """Returns when to restart a client that has exited.
+
+    Args:
+        code: The exit code, or None if it is unknown.
+    """
     if code == exit_codes.STOPPED:  # not a failure
         return Restart(ended + FIRST_SECONDS, start.failures)
     failures = 1 if ended - start.started >= STEADY_SECONDS else start.failures + 1

@@ -34,8 +34,14 @@ ENGINE_UNUSABLE = "ContainerEngineUnusable"
 
 
 class ProcessBackend:
-    """The backend that runs each client as a process or a container that outlives the agent. The agent must hold
-    ``directory``. ``outlet``: HOST:PORT of the agent's outlet, "" if clients connect to their servers themselves."""
+    """The backend that runs each client as a process or a container that outlives the agent.
+
+    Args:
+        directory: The state directory, whose lock the agent must hold.
+
+    Attributes:
+        outlet: HOST:PORT of the agent's outlet, or "" if clients connect to their servers directly.
+    """
 
     name = "process"
 

@@ -45,9 +45,15 @@ class Exit:
 
 @dataclass(frozen=True, slots=True)
 class ProcessState:
-    """The observed state of a start. ``leader``: whether its shell is alive. ``alive``: whether any process of its
-    session is. ``exit``: how the client ended, if that was recorded. A container counts as alive as long as it may
-    exist. ``starting``: it has not begun to run yet. ``awaited_gpus``: the kinds of GPU for which it waits."""
+    """The observed state of one start of a client. A container counts as alive as long as it may exist.
+
+    Attributes:
+        leader: Whether the shell that leads the session is alive.
+        alive: Whether any process of the session is alive.
+        exit: How the client exited, if that was recorded.
+        starting: Whether the client has not begun to run yet.
+        awaited_gpus: The kinds of GPU for which the client waits.
+    """
 
     leader: bool = False
     alive: bool = False
@@ -57,7 +63,11 @@ class ProcessState:
 
 
 def observe(folder: Path, token: str) -> ProcessState:
-    """Raises OSError."""
+    """Returns the state of the client's start that has this token.
+
+    Raises:
+        OSError: If the state cannot be read.
+    """
     leader = _find_leader(folder, token)
     leader_lives = leader is not None and process_table.is_alive(leader)
     has_orphans = leader is not None and not leader_lives and bool(_list_session(leader, folder, token))

@@ -75,8 +75,10 @@ class SignalProcess:
 class ProcessClient(FolderClient):
     """A `ManagedClient` that runs as a plain process, or in a container.
 
-    ``states``: the observed state of each folder with a recorded start. ``environment``: the agent's environment.
-    ``outlet``: as in `ProcessBackend`.
+    Args:
+        states: The observed state of each folder with a recorded start.
+        environment: The agent's environment.
+        outlet: As in `ProcessBackend`.
     """
 
     def __init__(

@@ -43,9 +43,10 @@ REJECTED_WORDS = "the site's scheduler refuses the job; the agent's log says why
 class SlurmBackend:
     """The backend that runs each client as a job of a batch scheduler.
 
-    ``directory``: held by this agent, and visible on the compute nodes. ``poll_seconds``: how often the queue is read
-    while nothing happens. ``outlet``: HOST:PORT of the agent's outlet, "" if the compute nodes have a route to the
-    servers.
+    Args:
+        directory: The state directory. This agent holds its lock, and it is visible on the compute nodes.
+        poll_seconds: How often the queue is read while nothing happens.
+        outlet: HOST:PORT of the agent's outlet, or "" if the compute nodes have a route to the servers.
     """
 
     name = "slurm"

@@ -49,8 +49,11 @@ def container_environment(
 def command(
     slurm: SlurmSettings, image: str, options: Iterable[str], words: Iterable[str], prefixes: Sequence[str]
 ) -> list[str]:
-    """Returns the command that runs ``words`` in the container. ``options``: those of Apptainer that
-    come before the site's own."""
+    """Returns the command that runs ``words`` in the container.
+
+    Args:
+        options: Apptainer options, which are placed before the site's own options.
+    """
     container = slurm.container
     assert container is not None
     return [
@@ -82,13 +85,22 @@ def workdir_source(slurm: SlurmSettings) -> dict[str, str]:
 
 
 def data_path(source: str, *, first: bool = False) -> str:
-    """Returns `ctx.dataset.path`. ``first``: return the path that the first release used."""
+    """Returns `ctx.dataset.path`.
+
+    Args:
+        first: Whether to return the path that Umbel's first release used.
+    """
     return DATA if first else path_in_container(source)
 
 
 def binds(slurm: SlurmSettings, folder: Path, dataset: SiteDataset, *, first: bool = False) -> Iterator[str]:
-    """Yields the client's folder, the jobs' modules and the data. The job's code can write only to its state, because
-    the agent trusts its own records beside it. ``first``: yields the binds that the first version used."""
+    """Yields the bind mounts for the client's folder, the jobs' modules and the data.
+
+    The job's code can write only to its state, because the agent trusts its own records next to the state.
+
+    Args:
+        first: Whether to yield the bind mounts that Umbel's first release used.
+    """
     if first:
         yield f"{folder}:{folder}"
         yield f"{folder / TLS}:{folder / TLS}:ro"

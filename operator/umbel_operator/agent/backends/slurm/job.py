@@ -33,8 +33,10 @@ MIB = 1 << 20
 class SlurmJob:
     """The batch job of one client: its options and its script.
 
-    ``outlet``: HOST:PORT through which the client reaches the server, "" if it has a route. ``first``: build the job as
-    the first release did, which `digest` needs. ``module``: a Python module that runs in place of the client.
+    Attributes:
+        outlet: HOST:PORT through which the client reaches the server, or "" if the client has a direct route.
+        first: Whether to build the job as Umbel's first release did, which `digest` needs.
+        module: A Python module that runs in place of the client.
     """
 
     client: FederatedClient
@@ -65,8 +67,11 @@ class SlurmJob:
         return "\n".join(lines) + "\n"
 
     def options(self, name: str, comment: str, left: float | None = None) -> JobOptions:
-        """``left``: seconds that the client may still run by the silo's policy. Slurm's shortest time limit is a
-        minute."""
+        """Returns the options with which the job is submitted.
+
+        Args:
+            left: Seconds that the silo's policy still lets the client run. Slurm's shortest time limit is a minute.
+        """
         share = self._allocation
         slurm = self.slurm
         time = slurm.time_limit_seconds if left is None else min(slurm.time_limit_seconds, math.ceil(max(left, MINUTE)))

@@ -36,8 +36,12 @@ class CancelJob:
 
 @dataclass(frozen=True, slots=True)
 class SlurmJobs:
-    """The jobs that the scheduler shows. ``history``: those that have left the queue. ``mark``: the beginning of the
-    comments of all jobs that this agent submits."""
+    """The jobs that the scheduler shows.
+
+    Attributes:
+        history: The jobs that have left the queue.
+        mark: The prefix of the comments of all jobs that this agent submits.
+    """
 
     queue: Sequence[BatchJob] = ()
     history: Mapping[str, BatchJob] = field(default_factory=dict)

@@ -21,7 +21,8 @@ FAILED_SECONDS = 60.0  # the longest pause after a call that has failed
 class Queue:
     """The cached view of the scheduler's queue. Two tasks must not use it at the same time.
 
-    ``longest``: seconds between two reads while nothing happens.
+    Args:
+        longest: Seconds between two reads while nothing happens.
     """
 
     def __init__(self, scheduler: BatchScheduler, longest: float, clock: Callable[[], float] = time.monotonic) -> None:
@@ -35,8 +36,14 @@ class Queue:
         self._seen: Sequence[BatchJob] | BatchError = ()
 
     async def jobs(self, *, fresh: bool = False) -> Sequence[BatchJob]:
-        """Returns the queue. ``fresh``: it must not be older than two seconds, because a decision depends on it. Raises
-        the errors of `BatchScheduler.queue`, and raises the same error again until the scheduler is asked once more."""
+        """Returns the jobs in the queue.
+
+        Args:
+            fresh: Whether the result must be at most two seconds old, because a decision depends on it.
+
+        Raises:
+            BatchError: As `BatchScheduler.queue` does. The same error is raised until the scheduler is queried again.
+        """
         now = self._clock()
         if self._looked is None or now - self._looked >= (FRESH_SECONDS if fresh else self._pause):
             before = self._seen

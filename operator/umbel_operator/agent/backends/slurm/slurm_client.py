@@ -57,7 +57,10 @@ INNOCENT = {"Preempted", "NodeFailed", "TimeLimit", STOPPED}
 class SlurmClient(FolderClient):
     """A `ManagedClient` that runs as a batch job.
 
-    ``jobs``: the jobs of all clients. ``environment``: the agent's environment. ``outlet``: as in `SlurmJob`.
+    Args:
+        jobs: The jobs of all clients.
+        environment: The agent's environment.
+        outlet: As in `SlurmJob`.
     """
 
     def __init__(

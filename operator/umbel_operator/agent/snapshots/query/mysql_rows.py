@@ -41,7 +41,11 @@ def limit_query(connection: Connection, seconds: int) -> Callable[[], None]:
 
 
 def _refuse_file_output(query: str) -> None:
-    """Raises SnapshotError if the query writes a file, which even a read-only transaction may do."""
+    """Checks that the query writes no file, which even a read-only transaction may do.
+
+    Raises:
+        SnapshotError: If the query writes a file.
+    """
     without_quotes_and_comments = MYSQL_TOKENS.sub(" ", query)
     if INTO_FILE.search(without_quotes_and_comments):
         raise SnapshotError("the query would write its rows to a file on the database's server; remove its INTO clause")

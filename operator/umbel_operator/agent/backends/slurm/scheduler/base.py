@@ -32,13 +32,17 @@ class QueueFull(Rejected):
 
 @dataclass(frozen=True, slots=True)
 class BatchJob:
-    """One job as the scheduler shows it now.
+    """One job as the scheduler shows it now. Times are seconds since the epoch.
 
-    ``state`` and ``reason`` are the scheduler's words, which `job_status` explains. Times are seconds since the epoch.
-    ``exit_code`` and ``signal`` are those of the batch script; None if there is none. ``restarts`` counts how often the
-    job was requeued, which does not change its id. ``limit``: the time limit in seconds; None without one.
-    ``preempted``: whether the job was told to give way; the accounting does not know that of a job that then ended by
-    itself.
+    Attributes:
+        state: The scheduler's own term, which `job_status` explains.
+        reason: The scheduler's own term, which `job_status` explains.
+        exit_code: The exit code of the batch script, if any.
+        signal: The signal that ended the batch script, if any.
+        restarts: How often the job was requeued. Requeueing does not change the job's ID.
+        limit: The time limit in seconds, or None without a limit.
+        preempted: Whether the job was notified of preemption. The accounting does not record this for a job that then
+            ended by itself.
     """
 
     id: str

@@ -45,7 +45,12 @@ def inherited(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 async def run(argv: Sequence[str], *, environment: Mapping[str, str], input: str = "", seconds: float) -> CommandResult:
-    """Raises TimedOut or NotInstalled. If the caller is cancelled, the command is killed."""
+    """Runs a command and returns its result. If the caller is cancelled, the command is killed.
+
+    Raises:
+        TimedOut: If the command does not end within ``seconds``.
+        NotInstalled: If the command cannot be started.
+    """
     try:
         process = await _start(argv, environment)
     except FileNotFoundError:

@@ -60,8 +60,10 @@ PHASES = {
 class JobStatus:
     """The state of a batch job, in terms that may be reported to the hub.
 
-    ``reason`` is a constant for conditions, and ``message`` contains nothing that a user has written. ``hopeless``: the
-    job is queued and can never start as it is.
+    Attributes:
+        reason: A constant for use in conditions.
+        message: Contains nothing that a user has written.
+        hopeless: Whether the job is queued and can never start as it is.
     """
 
     phase: JobPhase
@@ -81,9 +83,14 @@ def job_status(job: BatchJob) -> JobStatus:
 
 
 def unasked_status(job: BatchJob, notice: float) -> JobStatus:
-    """Explains a job that the agent has not told to end. ``notice``: seconds from TERM to the time limit. A client that
-    needs a restart, for example because its ranks have not found each other, exits with the same code as one that was
-    told to stop."""
+    """Explains the status of a job that the agent has not told to end.
+
+    A client that needs a restart, for example because its ranks have not found each other, exits with the same code as
+    a client that was told to stop.
+
+    Args:
+        notice: Seconds from TERM to the time limit.
+    """
     found = job_status(job)
     if found.reason != STOPPED or _was_over(job, notice):
         return found

@@ -17,10 +17,14 @@ COMMENT = re.compile(r"[A-Za-z0-9 ._:/=,@+-]{0,512}\Z")
 class JobOptions:
     """The options of one job.
 
-    ``name`` is different for each start of a client, so that a job is found again whose submission was interrupted.
-    ``comment`` says to which client the job belongs. ``folder`` and ``output`` are visible on every node. TERM is sent
-    ``term_seconds`` before the time limit, as precisely as the scheduler keeps time. ``memory_mib``: the memory of each
-    node. ``site``: the site file's options, without their dashes.
+    Attributes:
+        name: Unique to each start of a client, so that a job can be found after its submission was interrupted.
+        folder: A folder that is visible on every node.
+        output: A file that is visible on every node.
+        comment: Identifies the client to which the job belongs.
+        term_seconds: How long before the time limit TERM is sent, as precisely as the scheduler keeps time.
+        memory_mib: The memory of each node.
+        site: The site file's options, without their leading dashes.
     """
 
     name: str

@@ -32,7 +32,8 @@ ID = re.compile(r"[0-9]{1,10}\Z")
 class SlurmCommands:
     """A `BatchScheduler` that calls Slurm's commands.
 
-    ``environment``: the agent's own. The commands get only the variables that they need.
+    Args:
+        environment: The agent's environment. The commands get only the variables that they need.
     """
 
     def __init__(self, environment: Mapping[str, str] | None = None, seconds: float = COMMAND_SECONDS) -> None:
