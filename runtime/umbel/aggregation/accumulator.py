@@ -86,11 +86,13 @@ class Accumulator:
         return float(self._weight)
 
     def reset(self, *, weight_bound: float, trained_bound: float, fine: bool = False) -> None:
-        """Start a round. This is fast, because the first update overwrites the sums of the last round.
+        """Starts a round. This is fast, because the first update overwrites the sums of the last round.
 
-        ``weight_bound``: at least the sum of all weights to come. ``trained_bound``: at least the magnitude of any
-        scaled trained component. ``fine``: sum the rounding errors of trained components too. This takes 8 more bytes
-        for each component from the first such round on.
+        Args:
+            weight_bound: An upper bound on the sum of the round's weights.
+            trained_bound: An upper bound on the magnitude of any scaled trained component.
+            fine: Also sum the rounding errors of trained components. This takes 8 more bytes per component from the
+                first such round on.
         """
         if fine and not self._residuals:
             self._residuals = {index: np.zeros(len(total), np.int64) for index, total in self._sums.items()}
@@ -108,8 +110,12 @@ class Accumulator:
         self._loaded = False
 
     def fold(self, update: NDArray[np.uint8], weight: float, scale: float = 1.0, *, wipe: bool = False) -> None:
-        """Add one update. ``scale`` applies to trained components only. ``wipe``: overwrite the update with zeros,
-        block by block while each is still in the cache."""
+        """Adds one update to the sum.
+
+        Args:
+            scale: A factor for the trained components only.
+            wipe: Overwrite the update with zeros, block by block while each block is still in the cache.
+        """
         factor = weight / self._weight_bound * scale
         buffer_weights = self._add_integer_weights(np.array([weight]))
         for index, region in enumerate(self.layout.regions):
@@ -195,8 +201,10 @@ class Accumulator:
     ) -> None:
         """Adds the bit patterns of ``values`` × ``factor`` + M to ``total``.
 
-        ``residuals``: the sum of the rounding errors, in a fine round. ``scratch``: a row for the products, and with
-        ``residuals`` a second one. ``overwrite``: the sums still hold the previous round's values.
+        Args:
+            residuals: The sum of the rounding errors, in a fine round.
+            scratch: One row for the products, and a second row if there are ``residuals``.
+            overwrite: Whether the sums still hold the previous round's values.
         """
         offset = self._offset
         # The compiled loop gives the same bits. It returns False if it is not available for these arrays.

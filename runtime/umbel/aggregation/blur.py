@@ -24,7 +24,11 @@ class Blur:
     secret: bytes = field(default_factory=lambda: secrets.token_bytes(SECRET_BYTES), repr=False)
 
     def draw_factor(self, round: int, silo: str, gain: str) -> float:
-        """``gain``: the name from `name_gain`, which has the baseline and the metric."""
+        """Returns the secret factor for one silo's gain in one round. The same arguments give the same factor.
+
+        Args:
+            gain: The name from `name_gain`, which includes the baseline and the metric.
+        """
         digest = hmac.digest(self.secret, json.dumps([round, silo, gain]).encode(), "sha256")
         uniform = int.from_bytes(digest[:8]) / 2**64
         return 1 + SPREAD * (2 * uniform - 1)

@@ -28,7 +28,9 @@ ROUNDING_MARGIN = 0.99
 class ValueCheck:
     """The result of checking the values of one update.
 
-    ``norm``: 2-norm of the trained components. ``fault``: a name of the protocol's RejectReason, or None.
+    Attributes:
+        norm: The 2-norm of the trained components.
+        fault: A name of the protocol's RejectReason, or None.
     """
 
     norm: float
@@ -36,7 +38,11 @@ class ValueCheck:
 
 
 def examine(update: NDArray[np.uint8], layout: Layout, max_abs: float) -> ValueCheck:
-    """Check one update. ``max_abs``: the limit for trained components."""
+    """Checks the values of one update, and computes its norm.
+
+    Args:
+        max_abs: The limit for the magnitude of trained components.
+    """
     squares = 0.0
     for region in layout.regions:
         values = region.of(update)

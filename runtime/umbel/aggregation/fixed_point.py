@@ -35,9 +35,11 @@ MAX_DIMENSIONS = 16
 
 
 class Unencodable(UmbelError, ValueError):
-    """An answer that cannot be encoded as integers.
+    """An answer cannot be encoded as integers. The message contains no value from the answer.
 
-    ``reason``: a code for the hub. ``name``: the entry of the answer. The text holds no value.
+    Args:
+        reason: An error code for the hub.
+        name: The entry of the answer that cannot be encoded.
     """
 
     def __init__(self, reason: str, name: str, fault: str) -> None:
@@ -77,7 +79,11 @@ class Form:
 
     @classmethod
     def from_text(cls, text: str) -> Form:
-        """Raises ValueError."""
+        """Parses and validates a form's JSON text.
+
+        Raises:
+            ValueError: The text is not a valid form, or exceeds the size limits.
+        """
         try:
             form = cls(tuple(FormEntry(name, kind, tuple(shape)) for name, kind, shape in json.loads(text)))
         except (TypeError, RecursionError) as error:

@@ -22,7 +22,11 @@ Gain = dict[str, Any]  # as it is published; see `umbel.Run.gains`
 
 @dataclass(frozen=True, slots=True)
 class GainTotal:
-    """The sums for one metric and baseline, without rounding. ``better``: how many silos have improved."""
+    """The exact sums for one metric and baseline.
+
+    Attributes:
+        better: How many silos have improved.
+    """
 
     silos: int = 0
     better: int = 0
@@ -54,10 +58,14 @@ def compute_gains(
     directions: Mapping[str, int],
     draw_factor: Callable[[str], float] | None = None,
 ) -> dict[str, GainTotal]:
-    """Returns what one silo adds to the sums. Both that and ``baselines`` have the names of `name_gain`.
+    """Returns what one silo adds to the sums, by the names from `name_gain`.
 
-    Both values are clipped to the metric's range. If one is missing or not finite, the silo has no such gain.
-    ``draw_factor``: returns the factor that blurs the gain of this name; see `Blur`. Without it, the gains are exact.
+    The model's value and the baseline's value are both clipped to the metric's range. If either value is missing or not
+    finite, the silo has no such gain.
+
+    Args:
+        baselines: The baselines' values, by the names from `name_gain`.
+        draw_factor: Returns the factor that blurs the gain of a given name; see `Blur`. If None, the gains are exact.
     """
     gains = {}
     for metric in metrics.keys() & ranges.keys():

@@ -73,7 +73,8 @@ def deviation(noise: Noise) -> float:
 class MemberNoise:
     """The `SumNoise` of a job that protects whole members.
 
-    ``divisor``: the number by which the sum is divided; 0 for the number of invited members.
+    Attributes:
+        divisor: The number by which the sum is divided, or 0 for the number of invited members.
     """
 
     noise: Noise

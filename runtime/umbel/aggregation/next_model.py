@@ -24,8 +24,10 @@ Values = NDArray[Any]
 class StepResult:
     """The outcome of one step of the strategy.
 
-    ``finite``: whether every component of the new model is finite. ``norm``: 2-norm of the mean update's trained part.
-    ``changed``: whether that part is not zero, or a buffer has a new value.
+    Attributes:
+        finite: Whether every component of the new model is finite.
+        norm: The 2-norm of the mean update's trained part.
+        changed: Whether the trained part is nonzero, or a buffer has a new value.
     """
 
     finite: bool
@@ -53,12 +55,17 @@ def next_model(
     *,
     only_masters: bool = False,
 ) -> StepResult:
-    """Write the new model to ``out``, which may be ``model``. If the result is not finite, ``out`` is unusable.
+    """Writes the new model to ``out``, which may be ``model``. If the result is not finite, ``out`` is unusable.
 
-    The strategy decides by how much trained components change. Floating-point buffers become the weighted mean of
-    their values, and integers change by the rounded mean. ``down``: the layout of the model. ``masters``: float32
-    copies of half-precision weights, by dtype. They take the steps, which may be too small for the weights themselves.
-    ``only_masters``: weights with a master stay as they are, because the caller moves them by a compressed difference.
+    The strategy decides by how much trained components change. Floating-point buffers become the weighted mean of their
+    values, and integers change by the rounded mean.
+
+    Args:
+        down: The layout of the model.
+        masters: The float32 copies of half-precision weights, by dtype. Steps are applied to these copies, because a
+            step may be too small for half precision.
+        only_masters: Leave the weights that have a master unchanged, because the caller moves them by a compressed
+            difference.
     """
     up = accumulator.layout
     strategy.begin_step(aggregate, sum(r.count for r in up.regions if r.trained))

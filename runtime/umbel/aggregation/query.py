@@ -27,8 +27,12 @@ Floats = NDArray[np.float64]
 class Query:
     """The layouts of what a round sends to the silos and of what they reply.
 
-    ``down``: the model's layout. ``broadcasts``, ``replies``: names of vectors. The methods take one flat buffer, or
-    one in each row.
+    The methods take one flat buffer, or one buffer in each row.
+
+    Attributes:
+        down: The layout of the model.
+        broadcasts: The names of the extra vectors that the silos get.
+        replies: The names of the extra vectors that the silos return.
     """
 
     down: Layout

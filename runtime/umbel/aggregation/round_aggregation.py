@@ -39,10 +39,14 @@ WIDE_SCALES = 32.0  # if a strategy's scales can be larger, ordinary updates fil
 class RoundResult:
     """The outcome of aggregating one round.
 
-    ``finite``: whether the new model is finite. ``members``, ``examples``: how many are behind the sum.
-    ``update_norm``: 2-norm of the mean update's trained part. ``changed``: whether the updates asked for any change.
-    ``departures``: counts by the kinds in `umbel.aggregation.departures`. ``readable``: False if the spool has lost an
-    update; then ``finite`` is False too.
+    Attributes:
+        finite: Whether the new model is finite.
+        members: The number of members in the sum.
+        examples: The number of examples of those members.
+        update_norm: The 2-norm of the mean update's trained part.
+        changed: Whether the updates asked for any change.
+        departures: Counts by the kinds in `umbel.aggregation.departures`.
+        readable: False if the spool has lost an update. ``finite`` is then False too.
     """
 
     finite: bool
@@ -56,7 +60,11 @@ class RoundResult:
 
 @value
 class AdmittedUpdate:
-    """An update that the strategy has accepted. ``rescale``: factor for partial work."""
+    """An update that the strategy has accepted.
+
+    Attributes:
+        rescale: The factor for partial work.
+    """
 
     examples: int
     rescale: float
@@ -77,10 +85,15 @@ class SumNoise(Protocol):
 class RoundAggregation:
     """The sum of one round's updates, from which the strategy makes the next model.
 
-    It uses the same memory for all rounds, and is not thread-safe. ``down``, ``up``: the layouts of the model and of an
-    update. ``largest_rescale``: the largest factor for partial updates, at least 1. ``may_refine``: a strategy with
-    large scales makes a round fine (see `accumulator`), as very unequal weights do. The protocol of secure aggregation
-    does not allow that. ``sums``: an accumulator to use in place of the usual one.
+    It uses the same memory for all rounds, and is not thread-safe.
+
+    Args:
+        down: The layout of the model.
+        up: The layout of an update.
+        largest_rescale: The largest factor for partial updates, at least 1.
+        may_refine: Whether a strategy with large scales makes a round fine (see `accumulator`), as very unequal weights
+            do. The secure aggregation protocol does not allow that.
+        sums: An accumulator to use instead of the default.
     """
 
     def __init__(
@@ -124,11 +137,17 @@ class RoundAggregation:
         self._rounding_step = self._bound * scale * 2.0 ** (-82 if fine else -50) if scale > 1 else 0.0
 
     def admit(self, facts: UpdateFacts, rescale: float = 1.0, examples: int | None = None) -> AdmittedUpdate:
-        """Ask the strategy how an update enters the sum. Nothing changes. ``rescale``: factor for partial work.
-        ``examples``: the real number behind the update, if ``facts`` has the silo's own weight in its place.
+        """Asks the strategy how an update enters the sum, without changing any state.
 
-        Call it before the update is counted. If an update counted without being in the sum, a model could be released
-        that comes from fewer silos than ``minCohort``. Raises StrategyError if the strategy refuses the update.
+        Call this method before the update is counted. If an update counted without being in the sum, a model could be
+        released that comes from fewer silos than ``minCohort``.
+
+        Args:
+            rescale: The factor for partial work.
+            examples: The update's real number of examples, if ``facts`` has the silo's configured weight instead.
+
+        Raises:
+            StrategyError: The strategy refuses the update.
         """
         # Differential privacy clips the update's norm, by way of the factor with which it is added.
         if self._noise is not None and facts.norm * rescale > self._noise.clip:

@@ -35,7 +35,11 @@ class SingleUpdateStrategy(Strategy):
 
     @abstractmethod
     def combine(self, values: Floats) -> Floats:
-        """``values``: a block of components, with one row for each selected update."""
+        """Combines the selected updates into one value for each component.
+
+        Args:
+            values: A block of components, with one row for each selected update.
+        """
 
 
 class RebasingStrategy(SingleUpdateStrategy):
@@ -48,14 +52,17 @@ class RebasingStrategy(SingleUpdateStrategy):
     def rebased(self, update: Floats, behind: Floats | float, staleness: int) -> Floats:
         """Returns a stale update as a change of the newest model.
 
-        ``update``: the client's model minus the one that it got. ``behind``: that one minus the newest model.
+        Args:
+            update: The client's trained model minus the model that the client received.
+            behind: The model that the client received minus the newest model.
         """
 
 
 class SingleUpdates:
-    """A store of the round's updates, which takes the place of an `Accumulator`. All updates weigh the same.
+    """A store of the round's updates, which replaces an `Accumulator`. All updates have the same weight.
 
-    ``clipped``: how many values of the buffers were clipped because of `SingleUpdateStrategy.outliers`.
+    Attributes:
+        clipped: How many values of the buffers were clipped because of `SingleUpdateStrategy.outliers`.
     """
 
     def __init__(self, layout: Layout, strategy: SingleUpdateStrategy) -> None:

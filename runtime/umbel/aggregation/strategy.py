@@ -37,9 +37,13 @@ def weighted(cohort: Mapping[str, int], weights: Mapping[str, int] | None) -> Ma
 class RoundStart:
     """The facts that are known when an attempt begins.
 
-    ``members``: number of invited members. ``examples``: their examples in total. ``planned_steps``: mean number of
-    steps that earlier updates planned; 0 if there were none. ``fewest``: the smallest number of examples of a member; 0
-    if it is unknown. If the job has ``spec.strategy.weights``, each member's weight stands for its examples.
+    If the job has ``spec.strategy.weights``, each member's weight replaces its number of examples.
+
+    Attributes:
+        members: The number of invited members.
+        examples: The total number of examples of the invited members.
+        planned_steps: The mean number of steps that earlier updates planned, or 0 if there were none.
+        fewest: The smallest number of examples of a member, or 0 if unknown.
     """
 
     round: int
@@ -50,7 +54,11 @@ class RoundStart:
 
     @classmethod
     def of(cls, round: int, cohort: Mapping[str, int], planned_steps: float) -> RoundStart:
-        """``cohort``: the examples of each invited member, as `weighted` returns them."""
+        """Summarizes an attempt's cohort.
+
+        Args:
+            cohort: The number of examples of each invited member, as `weighted` returns them.
+        """
         examples = cohort.values()
         return cls(round, len(examples), sum(examples), planned_steps, min(examples, default=0))
 
@@ -62,11 +70,12 @@ class RoundStart:
 
 @value
 class UpdateFacts:
-    """The facts of one update that a strategy may know. They do not say from which silo it comes.
+    """The facts of one update that a strategy may know. They do not identify the silo.
 
-    ``examples``: the silo's number of examples, or its entry in ``spec.strategy.weights`` if the job has these.
-    ``norm``: 2-norm of the trained components, after partial work was rescaled. ``scalars``: the metrics that came with
-    the update, among them those in `Strategy.scalars`.
+    Attributes:
+        examples: The silo's number of examples, or its entry in ``spec.strategy.weights`` if the job has weights.
+        norm: The 2-norm of the trained components, after partial work was rescaled.
+        scalars: The metrics that came with the update, including the values named in `Strategy.scalars`.
     """
 
     examples: int
@@ -80,10 +89,13 @@ class UpdateFacts:
 class Admission:
     """A strategy's decision on how an update enters the sum.
 
-    ``weight``: positive; it need not be normalized. The weights of all invited members together must not exceed
-    `Strategy.weight_bound`. ``scale``: factor for the trained components, in magnitude at most `Strategy.scale_bound`.
-    ``sums``: numbers that are added up by name and returned in `Aggregate.sums`. ``departure``: the name of a cap that
-    has acted on this update, under which the round's record counts it.
+    Attributes:
+        weight: A positive number, which need not be normalized. The weights of all invited members together must not
+            exceed `Strategy.weight_bound`.
+        scale: The factor for the trained components, at most `Strategy.scale_bound` in magnitude.
+        sums: Numbers that are added up by name and returned in `Aggregate.sums`.
+        departure: The name of a cap that was applied to this update. The round's record counts the update under this
+            name.
     """
 
     weight: float

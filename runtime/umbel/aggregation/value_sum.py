@@ -28,7 +28,8 @@ MIN_POSITION = -46  # a position below that of every float64
 def integer_weights(weights: NDArray[np.float64], bound: float) -> NDArray[np.int64]:
     """Scales weights by a power of two, and rounds them up. Numbers of examples keep their exact ratios.
 
-    ``bound``: at least the sum of a round's weights.
+    Args:
+        bound: An upper bound on the sum of a round's weights.
     """
     scaled: NDArray[np.float64] = np.ldexp(weights, WEIGHT_BITS - math.frexp(bound)[1])
     return np.ceil(scaled).astype(np.int64)
@@ -95,7 +96,11 @@ class ValueSum:
         self._digits[:] = 0
 
     def add(self, values: NDArray[Any], weights: NDArray[np.int64], where: slice) -> None:
-        """Adds to the components in ``where``. ``values``: finite, with one row for each weight."""
+        """Adds weighted values to the components in ``where``.
+
+        Args:
+            values: Finite values, with one row for each weight.
+        """
         rest = values.astype(np.float64)
         largest = np.abs(rest).max(axis=0)
         self._raise_top(np.where(largest > 0, (np.frexp(largest)[1] - 1) // DIGIT_BITS, MIN_POSITION), where)
@@ -113,10 +118,11 @@ class ValueSum:
         largest[...] = 0
 
     def load(self, totals: NDArray[np.int64], positions: range, weight: int) -> None:
-        """Takes a sum from secure aggregation.
+        """Loads a sum from secure aggregation.
 
-        ``totals``: the sum of the silos' `weighted_digits`, in which digits may have been carried; it is overwritten.
-        ``weight``: the sum of the weights.
+        Args:
+            totals: The sum of the silos' `weighted_digits`, in which digits may have been carried. It is overwritten.
+            weight: The sum of the weights.
         """
         _align_with_mean(totals.T, weight)
         # Keep DIGITS columns of each row, from its first one that is not zero. Beyond the last column they are zero.
@@ -136,7 +142,11 @@ class ValueSum:
             self._top[where] += rise
 
     def mean(self, weight: int, where: slice) -> NDArray[np.float64]:
-        """``weight``: the sum of the weights."""
+        """Returns the weighted mean of the components in ``where``.
+
+        Args:
+            weight: The sum of the weights.
+        """
         # Long division, from the highest position down.
         remainder = np.zeros_like(self._digits[0, where])
         digits = []

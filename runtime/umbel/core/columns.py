@@ -1,11 +1,12 @@
 """Compares the names of the columns that the silos give the model, in a job that declares no features.
 
-A model knows its inputs only by position, so the mean of models with different orders is wrong. Nothing is reordered
-here: a conflict fails the job. No device may fail a pool's job, so there only its result is refused.
+A model knows its inputs only by position, so averaging models with different column orders is wrong. Nothing is
+reordered here: a conflict fails the job. A device must not be able to fail a pool's job, so in a pool only the device's
+result is refused.
 
-A silo's code can make names of its rows, as `get_dummies` does. So they stay in memory, and no message has them, until
-``minCohort`` silos have sent the same ones. Then they are stored with the model. Under masks or noise no name leaves a
-silo: it sends `ranks` in their place.
+A silo's code can turn row values into column names, as `get_dummies` does. So the names stay in memory, and appear in
+no message, until ``minCohort`` silos have sent the same names. Then they are stored with the model. Under secure
+aggregation or differential privacy no name leaves a silo, which sends `ranks` instead.
 """
 
 from __future__ import annotations
@@ -33,9 +34,13 @@ CONFLICT: Final = (
 
 
 class Columns:
-    """The names that the silos have sent. In ``saved``, `COLUMNS` has the agreed ones, or none if they have differed.
+    """The column names that the silos have sent.
 
-    ``wanted``: whether the job compares names.
+    Args:
+        saved: The saved state, whose `COLUMNS` entry has the agreed names, or no names if the silos' names differed.
+
+    Attributes:
+        wanted: Whether the job compares names.
     """
 
     def __init__(self, job: FederatedJob, saved: Mapping[str, Any]) -> None:
@@ -143,5 +148,5 @@ def first_state(columns: Sequence[str]) -> dict[str, Any]:
 
 
 def model_metadata(state: Mapping[str, Any]) -> dict[str, str]:
-    """Returns what a model's file says about its columns. ``state``: the coordinator's."""
+    """Returns the metadata about columns for a model file, given the coordinator's saved ``state``."""
     return {COLUMNS: json.dumps(state[COLUMNS])} if state.get(COLUMNS) else {}

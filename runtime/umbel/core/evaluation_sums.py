@@ -35,7 +35,11 @@ if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
 
 
 class EvaluationSums:
-    """The sums of one evaluation. ``training``: the pooled sums of the training silos."""
+    """The sums of one evaluation.
+
+    Attributes:
+        training: The pooled sums of the training silos.
+    """
 
     def __init__(self, job: FederatedJob, new_reducer: Callable[[], Reducer]) -> None:
         self.training = new_reducer()

@@ -34,9 +34,12 @@ SOURCES = {
 
 
 class GainKeeper:
-    """The gains of the newest evaluation. ``saved``: the coordinator's state in an earlier process.
+    """The gains of the newest evaluation.
 
-    ``simulated``: one user has all the silos' data, so the gains stay exact, as they do with results by silo.
+    Args:
+        saved: The coordinator's state from an earlier process.
+        simulated: Whether the job is a simulation. One user then has all the silos' data, so the gains stay exact, as
+            they do with results by silo.
     """
 
     def __init__(self, job: FederatedJob, saved: Mapping[str, Any], *, simulated: bool = False) -> None:
@@ -106,8 +109,12 @@ class GainKeeper:
         return {name: value for name, value in self._sent_baselines.pop(silo, {}).items() if name in allowed}
 
     def _summarize(self, totals: Mapping[str, GainTotal], published: Collection[str], evaluated: int) -> list[Gain]:
-        """``published``: the metrics that have passed the privacy thresholds. ``evaluated``: the number of training
-        silos that have evaluated the model."""
+        """Returns the gain for each baseline and metric, or the reason why that gain is missing.
+
+        Args:
+            published: The metrics that have passed the privacy thresholds.
+            evaluated: The number of training silos that have evaluated the model.
+        """
         gains = []
         for baseline in self._baselines:
             by_metric = {metric: totals.get(name_gain(baseline, metric), GainTotal()) for metric in self._directions}

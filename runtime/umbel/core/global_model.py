@@ -72,11 +72,20 @@ Accepted = tuple[Arrival, AdmittedUpdate]
 class GlobalModel:
     """The server's model, with the strategy and the sums from which the next model is made.
 
-    ``broadcast``: what silos get. ``model``: its part with the layout ``down``. Both change in place. ``arrays``: what
-    `arrays` has returned in an earlier process. ``simulated``: the noise follows the seed. ``may_refine``: see
-    `RoundAggregation`. Servers and simulations create it by `umbel.secure_aggregation.server_side.aggregation_of`.
+    Servers and simulations create it with `umbel.secure_aggregation.server_side.aggregation_of`. Only one thread at a
+    time may change it.
 
-    One thread at a time may change it. Raises StrategyError.
+    Args:
+        arrays: What `arrays` returned in an earlier process.
+        simulated: Whether the noise is derived from the seed.
+        may_refine: See `RoundAggregation`.
+
+    Attributes:
+        broadcast: The bytes that silos get. They change in place.
+        model: The part of ``broadcast`` with the layout ``down``.
+
+    Raises:
+        StrategyError: The strategy cannot be used for this job.
     """
 
     needs_unmasking = False  # whether the round engine has to wait for that before a sum can be used
@@ -286,8 +295,11 @@ class GlobalModel:
             self._replies.clear()
 
     def advance(self, population: int, in_use: Collection[int]) -> RoundResult:
-        """Makes the next model. ``in_use``: the versions on which silos still train. Unless the result is finite, the
-        model has to be restored."""
+        """Computes the next model in place. If the result is not finite, the caller has to restore the model.
+
+        Args:
+            in_use: The model versions on which silos are still training.
+        """
         # The model changes in place, so what `_rebase` will need for stale updates is copied first.
         self.earlier = {version: parts for version, parts in self.earlier.items() if version in in_use}
         if self._round - 1 in in_use:

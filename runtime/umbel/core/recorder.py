@@ -1,4 +1,4 @@
-"""Fills the record of each round: it sums the silos' metrics, and takes those that pass the privacy thresholds."""
+"""Fills the record of each round: sums the silos' metrics, and keeps the metrics that pass the privacy thresholds."""
 
 from __future__ import annotations
 
@@ -25,11 +25,15 @@ from umbel.rounds import events as ev
 class Recorder:
     """The writer of each round's `RoundRecord`.
 
-    ``scalars``: names of numbers for the strategy, which are no metrics. ``saved``: as for the `Coordinator`.
-    ``simulated``: as for the `GainKeeper`.
+    Args:
+        scalars: The names of the values that are meant for the strategy and are not metrics.
+        saved: See `Coordinator`.
+        simulated: See `GainKeeper`.
 
-    ``unreleased``: the record of the committed round until it is released. It is saved, so that a server that starts
-    again can release it. ``best``: describes the best model of the released rounds.
+    Attributes:
+        unreleased: The record of the committed round until it is released. The record is saved, so that a restarted
+            server can release it.
+        best: The description of the best model of the released rounds.
     """
 
     def __init__(
@@ -171,7 +175,11 @@ class Recorder:
         return self._releaser.reducer()
 
     def take_unmasked(self, sums: Reducer | None, *, evaluation: bool) -> None:
-        """``sums``: from `new_reducer`; None if the secure sum of the metrics has failed."""
+        """Records the metric sums that secure aggregation has unmasked.
+
+        Args:
+            sums: A reducer from `new_reducer`, or None if the secure sum of the metrics has failed.
+        """
         if sums is None:
             sums = self.new_reducer()
             sums.dropped[NOT_UNMASKED] += 1

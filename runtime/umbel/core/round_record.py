@@ -20,15 +20,21 @@ INITIAL_FILE = "initial.jsonl"  # beside history.jsonl, for the record of spec.e
 class RoundRecord:
     """The record of one round: its outcome, timings, traffic and released metrics.
 
-    ``client_seconds``: from the opening of the round until each update arrived, added up; None unless it may be
-    released. ``seconds``: by phase. ``withheld``: number of values that were not released, by reason. ``clipped``:
-    number of silos whose value was outside the declared range, by phase and metric. ``best``: describes this round's
-    model if it is the best one so far. ``bytes_saved``: by encoding updates. ``update_error``: what rounding has
-    changed in the updates that count, as a part of their norm; None if nothing, or unless it may be released.
-    ``evaluation``: the numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``.
-    ``departures``: counts by the kinds in `umbel.aggregation.departures`; empty unless they may be released.
-    ``by_silo``, ``external``: see `EvaluationSums`. ``restored_round``: the one whose model a closing round has
-    brought back, or 0.
+    Attributes:
+        seconds: The duration of each phase.
+        client_seconds: The sum over all updates of the time from the round's opening until the update arrived. None
+            unless it may be released.
+        withheld: The number of values that were not released, by reason.
+        clipped: The number of silos whose value was outside the declared range, by phase and metric.
+        best: The description of this round's model if it is the best so far.
+        bytes_saved: The bytes saved by encoding updates.
+        update_error: The rounding error of the accepted updates, relative to their norm. None if nothing was rounded,
+            or if it may not be released.
+        evaluation: The numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``.
+        departures: Counts by the kinds in `umbel.aggregation.departures`. Empty unless they may be released.
+        by_silo: See `EvaluationSums`.
+        external: See `EvaluationSums`.
+        restored_round: The round whose model a closing round has restored, or 0.
     """
 
     round: int

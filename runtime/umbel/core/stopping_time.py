@@ -13,9 +13,13 @@ MAX_LEAD_SHARE = (
 
 
 def lead_seconds(grace: float, upload: float, left: float) -> float:
-    """Returns how long before the deadline to stop. Half of ``grace`` is for the step that is running.
+    """Returns how many seconds before the deadline a silo stops training.
 
-    ``upload``: the seconds that it is expected to take. ``left``: those until the deadline, once the model has arrived.
     With a grace of 30 s, an upload of 100 s and 1,000 s left, the silo stops 1.25 × 100 + 15 = 140 s early.
+
+    Args:
+        grace: The job's grace period. Half of it is reserved for the training step that is running.
+        upload: The seconds that the upload is expected to take.
+        left: The seconds until the deadline, once the model has arrived.
     """
     return max(grace, min(UPLOAD_MARGIN * upload + grace / 2, MAX_LEAD_SHARE * left))

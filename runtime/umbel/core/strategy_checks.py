@@ -1,5 +1,4 @@
-"""What secure aggregation, differential privacy, the spool and Int4 need of a model and a strategy, which the manifest
-cannot know."""
+"""Checks the requirements on a model and a strategy that cannot be checked from the manifest alone."""
 
 from __future__ import annotations
 
@@ -19,7 +18,11 @@ WEIGHTING_METHODS = ("admit", "weight_of", "weight_bound", "scale_bound")
 
 
 def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
-    """Raises StrategyError if one of these features cannot work with this strategy or this model."""
+    """Checks that secure aggregation, differential privacy, the spool and Int4 can work in this job.
+
+    Raises:
+        StrategyError: An enabled feature cannot work with this strategy or this model.
+    """
     name = job.spec.strategy.name
     privacy = job.spec.privacy
     if job.spec.server.spool and isinstance(strategy, SingleUpdateStrategy | Algorithm):

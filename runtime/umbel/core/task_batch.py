@@ -1,4 +1,4 @@
-"""What a participant is given to do, and what comes back. Each client has one row; a real silo is a batch of one."""
+"""The tasks that a participant gets, and their results. Each client has one row; a real silo is a batch of one."""
 
 from __future__ import annotations
 
@@ -178,7 +178,11 @@ class TrainedBatch:
 
 
 class Measurement(NamedTuple):
-    """The result of one client's evaluation. ``columns``: as in `TrainingNotes`."""
+    """The result of one client's evaluation.
+
+    Attributes:
+        columns: See `TrainingNotes`.
+    """
 
     examples: int
     metrics: Mapping[str, float]

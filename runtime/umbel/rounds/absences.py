@@ -1,6 +1,6 @@
-"""What a job remembers of absent silos through a restart: how many rounds lacked one, and how long to wait for one.
+"""Statistics about absent silos that survive a restart: how many rounds lacked a silo, and how long to wait for it.
 
-It holds counts and durations, and no names. `missed_rounds` has the streaks of the latest rounds.
+Only counts and durations are kept, and no names. `missed_rounds` has the streaks of the latest rounds.
 """
 
 from __future__ import annotations
@@ -33,7 +33,11 @@ class Absences:
         self.closing_seconds = now - self.opened_at if has_every_member and self.opened_at is not None else None
 
     def note_commit(self, timed_out: int) -> None:
-        """``timed_out``: the number of silos that were still training at the deadline."""
+        """Counts a committed round.
+
+        Args:
+            timed_out: The number of silos that were still training at the deadline.
+        """
         assert self.closing_lacks_silo is not None
         self.rounds += 1
         self.incomplete_rounds += self.closing_lacks_silo

@@ -17,11 +17,12 @@ Comparison = Literal["Same", "Wider", "Other"]
 class OpenRound:
     """The action to begin an attempt with an empty sum.
 
-    ``cohort``: the invited members with the numbers of their examples. These numbers stay the weights of this attempt
-    when a silo declares others later. ``planned_steps``: the mean number of steps that earlier updates planned; 0 if
-    there were none. FedNova's cap uses it.
-
-    In buffered mode ``cohort`` also has the standbys, which get their `SendTask` later in the attempt, or never.
+    Attributes:
+        cohort: The number of examples of each invited member. These numbers remain the attempt's weights even if a silo
+            later declares another number. In buffered mode the cohort includes the standbys, which get their `SendTask`
+            later in the attempt, or never.
+        planned_steps: The mean number of steps that earlier updates planned, or 0 if there were none. FedNova's cap
+            uses this number.
     """
 
     round: int
@@ -32,13 +33,12 @@ class OpenRound:
 
 @value
 class SendTask:
-    """The action to ask a member to train on the model of version ``round`` − 1, or to evaluate the model of version
-    ``round``.
+    """The action to ask a member to train on model version ``round`` − 1, or to evaluate model version ``round``.
 
-    ``exact``: send the model without ``compression.model``. It may become a result of the job, and the metrics have to
-    be those of its file. The next round trains on the same bytes, which saves a second download.
-
-    ``ending``: in place of a training, the member's script has to run to its end.
+    Attributes:
+        exact: Send the model without ``compression.model``. The model may become a result of the job, and the metrics
+            have to match its file. The next round trains on the same bytes, which saves a second download.
+        ending: Instead of training, the member's script has to run to its end.
     """
 
     silo: str
@@ -65,9 +65,10 @@ class SendWrapUp:
 
 @value
 class SendCancel:
-    """The action to tell a member that the result of its task is not wanted any more.
+    """The action to tell a member that the result of its task is no longer wanted.
 
-    ``repeats``: the round will be tried again with the same model, so the member should go on with its work.
+    Attributes:
+        repeats: The round will be retried with the same model, so the member should continue its work.
     """
 
     silo: str
@@ -95,8 +96,9 @@ class SendExtension:
 class EndSession:
     """The action to end a member's session.
 
-    ``reason``: a name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK. ``retry_after``: the
-    seconds after which the member is to come back; 0: at any time.
+    Attributes:
+        reason: A name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK.
+        retry_after: The seconds after which the member should reconnect, or 0 for any time.
     """
 
     silo: str
@@ -109,8 +111,10 @@ class EndSession:
 class Fold:
     """The action to add the update that has just arrived to the sum.
 
-    ``examples``: what the silo had declared when the attempt began. ``rescale``: the factor for the trained components;
-    it is 1.0 except for partial and stale updates; see `umbel.rounds.attempt.scale_of_update`.
+    Attributes:
+        examples: The number that the silo had declared when the attempt began.
+        rescale: The factor for the trained components: 1.0 except for partial and stale updates. See
+            `umbel.rounds.attempt.scale_of_update`.
     """
 
     silo: str
@@ -124,8 +128,9 @@ class Fold:
 class Reject:
     """The action to drop the update or evaluation that has just arrived, and answer the silo.
 
-    ``code``: ROUND_CLOSED, REJECTED, or ACCEPTED if the same one was counted before. ``reason``: a name of the
-    protocol's RejectReason, or empty.
+    Attributes:
+        code: ROUND_CLOSED, REJECTED, or ACCEPTED for a duplicate of a result that was already counted.
+        reason: A name of the protocol's RejectReason, or empty.
     """
 
     silo: str
@@ -168,9 +173,12 @@ class Commit:
 class Abandon:
     """The action to discard the sum of an attempt and keep the model.
 
-    ``reason``: one of `umbel.rounds.reasons`. ``counted``: the attempt counts towards maxConsecutiveAbandoned. One that
-    a suspension, a lowered total or the end of the job has interrupted does not. `OpenRound` for the next attempt may
-    follow in the same list.
+    `OpenRound` for the next attempt may follow in the same list of actions.
+
+    Attributes:
+        reason: One of `umbel.rounds.reasons`.
+        counted: Whether the attempt counts towards maxConsecutiveAbandoned. An attempt does not count if it was
+            interrupted by a suspension, a lowered total or the end of the job.
     """
 
     round: int
@@ -195,8 +203,11 @@ class OpenEvaluation:
 class CloseEvaluation:
     """The action to compute the metrics that may be released, and answer with `Evaluated`.
 
-    ``silos``: how many have evaluated. ``missing``: how many should have and did not, for any reason. ``comparison``:
-    how the silos relate to those that the best model was measured on; `umbel.core.best.describe_if_best` reads it.
+    Attributes:
+        silos: How many silos have evaluated.
+        missing: How many silos should have evaluated and did not, for any reason.
+        comparison: How these silos relate to the silos on which the best model was measured.
+            `umbel.core.best.describe_if_best` reads it.
     """
 
     round: int
@@ -220,7 +231,12 @@ class Release:
 
 @value
 class Finish:
-    """The action to end the job. ``outcome``: Complete or Failed. ``reason``: a constant of `umbel.rounds.reasons`."""
+    """The action to end the job.
+
+    Attributes:
+        outcome: Complete or Failed.
+        reason: A constant of `umbel.rounds.reasons`.
+    """
 
     outcome: str
     reason: str
@@ -238,8 +254,11 @@ class SaveState:
 
 @value
 class RoundOutcomes:
-    """The counts of what the invited members did in one attempt. ``queued``: the part of ``lost`` whose clients went
-    back into a queue. ``absent``: silos that were not invited, although every round is meant to have every silo.
+    """The counts of what the invited members did in one attempt.
+
+    Attributes:
+        queued: How many of the ``lost`` members have clients that went back into a queue.
+        absent: How many silos were not invited, although every round is meant to include every silo.
     """
 
     invited: int

@@ -61,7 +61,11 @@ class CohortMember:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The end of an attempt. ``deadline``: the time was up, so that members that are still training have timed out."""
+    """How an attempt ends.
+
+    Attributes:
+        deadline: Whether the deadline has passed, so that members that are still training have timed out.
+    """
 
     commit: bool
     reason: str
@@ -70,10 +74,12 @@ class Verdict:
 
 @dataclass(slots=True, eq=False)
 class TrainingTask:
-    """The training that some members were asked for at the same time.
+    """A training task that was given to some members at the same time.
 
-    ``paused``: seconds since then in which no round was open. An update that arrives in such a time has to wait, so
-    they do not count against it. ``timeout``: the one from which the deadline was computed.
+    Attributes:
+        paused: The seconds since the task was given in which no round was open. An update that arrives during such a
+            pause has to wait, so these seconds do not count against the update.
+        timeout: The timeout from which the deadline was computed.
     """
 
     round: int
@@ -103,12 +109,14 @@ class TrainingTask:
 class Attempt(TrainingTask):
     """One attempt at a round, with its cohort and its deadline.
 
-    ``goal``: updates that end the attempt early. ``quorum``: updates that suffice at the deadline; a later change of
-    the job's quorum applies to later attempts.
-
-    ``own_tasks``: of members that began in an earlier attempt, or as a standby. ``other_tasks``: these tasks, the
-    oldest first, until their time is up. ``continues``: the members that are still training go on although the attempt
-    has ended. ``oldest_round``: of the tasks that it has taken over from earlier attempts; 0 if there are none.
+    Attributes:
+        goal: The number of updates that ends the attempt early.
+        quorum: The number of updates that suffices at the deadline. A change of the job's quorum applies only to later
+            attempts.
+        own_tasks: The task of each member that began in an earlier attempt, or as a standby.
+        other_tasks: The distinct tasks in ``own_tasks`` whose time is not up yet, oldest first.
+        oldest_round: The earliest round of a task taken over from an earlier attempt, or 0 if there is none.
+        continues: Whether the members that are still training continue although the attempt has ended.
     """
 
     goal: int
@@ -202,11 +210,13 @@ class Attempt(TrainingTask):
     def verdict(
         self, settings: RoundSettings, now: float, all_gone_at: float | None, membership: Membership
     ) -> Verdict | None:
-        """Decide how the attempt ends; None: it goes on.
+        """Decides how the attempt ends, or returns None if it continues.
 
-        It ends at once when the goal is reached, and also when waiting cannot change the result any more: every awaited
-        member is gone, or all of them together could not make up the quorum. ``all_gone_at``: when the last awaited
-        member counts as gone; None while one is connected.
+        The attempt ends as soon as the goal is reached. It also ends when waiting can no longer change the result:
+        every awaited member is gone, or all awaited members together could not make up the quorum.
+
+        Args:
+            all_gone_at: When the last awaited member counts as gone. None while an awaited member is connected.
         """
         enough = self.accepted >= self.quorum and self.accepted_examples >= settings.min_examples
         if enough and self.accepted >= self.goal:
@@ -243,9 +253,10 @@ class Attempt(TrainingTask):
     def failed_by_ineligibility(
         self, settings: RoundSettings, *, deadline: bool, connected: Callable[[str], bool]
     ) -> bool:
-        """Whether the quorum was missed only because silos were not eligible, so that the job is not at fault.
+        """Returns whether the quorum was missed only because silos were not eligible, which is not the job's fault.
 
-        ``deadline``: the time was up, so that members that are still training came too late.
+        Args:
+            deadline: Whether the deadline has passed, so that members that are still training are too late.
         """
         ineligible = [
             member
@@ -309,7 +320,12 @@ def new_attempt(
     now: float,
     previous: Attempt | None = None,
 ) -> Attempt:
-    """``cohort``: the examples of each invited member. ``previous``: the last attempt, if it has left stragglers."""
+    """Creates an attempt, which takes over the members that are still training for the previous attempt.
+
+    Args:
+        cohort: The number of examples of each invited member.
+        previous: The last attempt, if it has left stragglers.
+    """
     deadline = now + settings.timeout
     participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
     if previous is not None:
@@ -340,11 +356,13 @@ class PartialWork(Protocol):
 
 
 def scale_of_update(settings: PartialWork, event: UpdateArrived, round: int) -> float | None:
-    """Returns the factor for an update's trained components; None if the job refuses partial work.
+    """Returns the factor for an update's trained components, or None if the job refuses partial work.
 
-    ``round``: the one that the update enters. If that is s rounds after the one that the member trained for, the factor
-    is 1/√(1 + s) of what it would be (FedBuff: Nguyen 2022, arXiv 2106.06639).
-    Under Rescale, 4 of 6 steps that arrive three rounds late get 6/4 × 1/√4 = 0.75.
+    An update that is s rounds late is scaled by a further 1/√(1 + s) (FedBuff: Nguyen 2022, arXiv 2106.06639). Under
+    Rescale, 4 of 6 steps that arrive three rounds late get 6/4 × 1/√4 = 0.75.
+
+    Args:
+        round: The round that the update enters, which may be later than the round that the member trained for.
     """
     scale = _scale_of_partial(settings, event) if event.partial else 1.0
     if scale is None or event.round >= round:

@@ -27,15 +27,20 @@ STALLED_EXCESS = 0.1
 
 @dataclass(slots=True)
 class EarlyStopping:
-    """The counts over the released evaluations that decide whether a job ends early. Withheld metrics change nothing.
+    """Statistics of the released evaluations that decide whether a job ends early. Withheld metrics are ignored.
 
-    ``first``, ``best``: the first and the lowest evaluation loss. ``far``: the number of evaluations in a row whose
-    loss was infinite or far above the best one. ``low``, ``high``: the range of the metric in ``stopWhen`` so far.
-    ``stale``: the number of evaluations in a row in which that metric did not improve. ``confirmed``: the number in a
-    row that met its target on the reference set.
+    The field names are the keys in the saved state.
 
-    ``first``, ``best``, ``low`` and ``high`` belong to the set of silos with the digest ``silos``. ``others`` has these
-    four for other sets. The names of the fields are the keys in the saved state.
+    Attributes:
+        far: The number of consecutive evaluations whose loss was infinite or far above the best loss.
+        first: The first evaluation loss.
+        best: The lowest evaluation loss.
+        low: The lowest value so far of the metric in ``stopWhen``.
+        high: The highest value so far of that metric.
+        stale: The number of consecutive evaluations in which that metric did not improve.
+        confirmed: The number of consecutive evaluations that met the metric's target on the reference set.
+        silos: The digest of the set of silos to which ``first``, ``best``, ``low`` and ``high`` belong.
+        others: The same four values for other sets of silos.
     """
 
     far: int = 0
@@ -60,8 +65,11 @@ class EarlyStopping:
         self.silos = silos
 
     def observe(self, job: FederatedJob, metrics: Mapping[str, float], infinite: frozenset[str] = frozenset()) -> None:
-        """Take in one evaluation. ``infinite``: names of metrics that were infinite. NaN counts as undefined, not as a
-        fault."""
+        """Updates the statistics with one evaluation. NaN counts as undefined, not as an error.
+
+        Args:
+            infinite: The names of the metrics that were infinite.
+        """
         declared = {metric.name: metric for metric in job.spec.metrics}
         if LOSS in infinite:
             self.far += 1
@@ -72,11 +80,14 @@ class EarlyStopping:
             self._watch_plateau(metrics[rule.metric], declared[rule.metric], rule.plateau.min_delta)
 
     def note_loss(self, round: int, loss: float, noise: float) -> None:
-        """Sets ``rise``. Call it before `observe`. ``noise``: the loss's standard deviation under differential privacy.
+        """Sets ``rise`` if the loss is far above the lowest loss. Call this method before `observe`.
 
-        The loss is compared with those over the same silos. A rise outlasts a change of the silos. Silos that have
-        never evaluated together, as in buffered mode, are compared with others only if they are worse than all were
-        at first.
+        The loss is compared with earlier losses over the same silos. A rise persists when the set of silos changes.
+        Silos that have never evaluated together, as in buffered mode, are compared with other sets only if their loss
+        is worse than the first loss of every other set.
+
+        Args:
+            noise: The standard deviation of the loss under differential privacy.
         """
         baselines = [self.silos]
         if self.risen is not None and self.risen in self.others:

@@ -34,11 +34,15 @@ UNSAVED_SECONDS = 60.0  # the most active time that a crash may lose
 class Engine:
     """The state machine that runs the rounds of one job.
 
-    ``job``: resolved. ``epoch``: the server epoch. ``snapshot``: what `snapshot` returned in an earlier process; None
-    for a new job. ``members``: None if they are not known yet, so that no round opens before `MembersChanged`; a
-    simulation passes a `Population`. ``masked``: sums have to be unmasked.
+    The caller sends a `Tick` to start the engine, and another `Tick` at ``wake_at`` if no event comes earlier.
 
-    The caller sends a `Tick` to start the engine, and another one at ``wake_at`` if no event came before.
+    Args:
+        job: The resolved job.
+        epoch: The server epoch.
+        snapshot: What `snapshot` returned in an earlier process, or None for a new job.
+        members: None if the members are not known yet, so that no round opens before `MembersChanged`. A simulation
+            passes a `Population`.
+        masked: Whether sums have to be unmasked.
     """
 
     def __init__(

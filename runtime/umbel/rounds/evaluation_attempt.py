@@ -17,9 +17,12 @@ CODE_FAULTS = ("DECLINE_ERROR", "DECLINE_UNSUPPORTED", "DECLINE_DONE")
 class EvaluationAttempt:
     """One attempt to evaluate a model.
 
-    Each invited member is in exactly one of ``awaited``, ``counted``, ``tested`` and ``declined``. ``tested`` has the
-    ``test_silos`` that have answered, from which no conclusion is drawn. ``anonymous_counts``: under secure
-    aggregation, the number of silos that report each metric that only some have. Nobody knows which they are.
+    Each invited member is in exactly one of ``awaited``, ``counted``, ``tested`` and ``declined``.
+
+    Attributes:
+        anonymous_counts: Under secure aggregation, the number of silos that report each metric that only some silos
+            have. Which silos they are stays unknown.
+        tested: The ``test_silos`` that have answered. Their results affect no decision.
     """
 
     round: int
@@ -95,6 +98,9 @@ class EvaluationAttempt:
         return True
 
     def ends_at(self, all_gone_at: float | None) -> float:
-        """Returns when the evaluation ends if no more metrics arrive. ``all_gone_at``: when the last awaited member
-        counts as gone; None while one is connected."""
+        """Returns when the evaluation ends if no more metrics arrive.
+
+        Args:
+            all_gone_at: When the last awaited member counts as gone. None while an awaited member is connected.
+        """
         return self.deadline if all_gone_at is None else min(self.deadline, all_gone_at)

@@ -18,9 +18,11 @@ UNSET = -1.0  # in `SettingsEdited`: the field is not in the manifest any more
 class Joined:
     """A silo has connected, said how many examples it holds, and can take tasks.
 
-    ``session``: a number that the server gives to the session. Newer sessions have larger numbers, and only the newest
-    one of a silo stays. ``reconnected``: the client's process has had a session before, so it has not lost its work.
-    ``participations_left``: by the device's own count; only a job with maxParticipations reads it.
+    Attributes:
+        session: The number that the server gave the session. Newer sessions have larger numbers, and only a silo's
+            newest session is kept.
+        reconnected: Whether the client's process has had a session before, so that it has not lost its work.
+        participations_left: The device's own count. Only a job with maxParticipations reads it.
     """
 
     silo: str
@@ -66,10 +68,16 @@ class Left:
 class UpdateArrived:
     """A whole update is in memory, and its bytes have passed every check.
 
-    The engine answers in the same call, with either `Fold` or `Reject`. ``norm``: the 2-norm of the trained components.
-    ``scalars``: the metrics that came with the update. ``cut_short``: it is partial, although its plan is unknown.
-    ``resumed``: it comes from a script that has resumed from a checkpoint. ``closing``: from after its loop.
-    ``lost_rounds``: that script is past the epochs of so many rounds that a restore has taken from the model.
+    The engine answers in the same call, with either `Fold` or `Reject`.
+
+    Attributes:
+        norm: The 2-norm of the trained components.
+        scalars: The metrics that came with the update.
+        cut_short: The update is partial, although its planned steps are unknown.
+        resumed: The update comes from a script that has resumed from a checkpoint.
+        closing: The update comes from the part of a script after its training loop.
+        lost_rounds: The number of rounds that a restore has removed from the model, but whose epochs the resumed script
+            has already passed.
     """
 
     silo: str
@@ -97,10 +105,13 @@ class UpdateArrived:
 
 @value
 class UpdateSpoiled:
-    """An upload was refused because of its bytes. ``reason``: a name of the protocol's RejectReason.
+    """An upload was refused because of its bytes.
 
-    The silo has no further part in the attempt, except after TRUNCATED: then the transfer was at fault, and the silo
+    The silo takes no further part in the attempt, except after TRUNCATED: then the transfer was at fault, and the silo
     may try again.
+
+    Attributes:
+        reason: A name of the protocol's RejectReason.
     """
 
     silo: str
@@ -111,7 +122,11 @@ class UpdateSpoiled:
 
 @value
 class Declined:
-    """A silo has refused a task or given it up. ``reason``: a name of the protocol's DeclineReason, or NO_MASKS."""
+    """A silo has refused a task or given it up.
+
+    Attributes:
+        reason: A name of the protocol's DeclineReason, or NO_MASKS.
+    """
 
     silo: str
     round: int
@@ -138,8 +153,10 @@ class EvaluationArrived:
 class Unmasked:
     """The answer to `Unmask` for updates, with the counts that the masks have hidden.
 
-    ``partial``: the number of partial updates. ``planning``: the number of updates that had planned their steps.
-    ``planned_steps``: the sum of those steps.
+    Attributes:
+        partial: The number of partial updates.
+        planned_steps: The sum of the updates' planned steps.
+        planning: The number of updates that had planned their steps.
     """
 
     partial: int
@@ -149,7 +166,11 @@ class Unmasked:
 
 @value
 class UnmaskFailed:
-    """The answer to `Unmask` for updates if there is no usable sum. ``reason``: UnmaskingFailed or BadSum."""
+    """The answer to `Unmask` for updates if there is no usable sum.
+
+    Attributes:
+        reason: UnmaskingFailed or BadSum.
+    """
 
     reason: str
 
@@ -172,8 +193,10 @@ class CohortBound:
 
 @value
 class Committed:
-    """The answer to `Commit` once the new model is computed and its checkpoint is on disk. ``changed``: whether the
-    updates have changed it.
+    """The answer to `Commit` once the new model is computed and its checkpoint is on disk.
+
+    Attributes:
+        changed: Whether the updates have changed the model.
     """
 
     round: int
@@ -183,7 +206,11 @@ class Committed:
 
 @value
 class CommitFailed:
-    """The answer to `Commit` if there is no new model. ``reason``: NotFinite, CheckpointFailed or JobEnded."""
+    """The answer to `Commit` if there is no new model.
+
+    Attributes:
+        reason: NotFinite, CheckpointFailed or JobEnded.
+    """
 
     round: int
     attempt: int
@@ -192,9 +219,12 @@ class CommitFailed:
 
 @value
 class Evaluated:
-    """The answer to `CloseEvaluation`. ``metrics``: the released values by name; withheld ones are left out.
-    ``infinite``: names of metrics that were infinite in every silo. ``noise``: the standard deviation of the
-    noise that differential privacy has added to each metric.
+    """The answer to `CloseEvaluation`.
+
+    Attributes:
+        metrics: The released values by name. Withheld values are left out.
+        infinite: The names of the metrics that were infinite in every silo.
+        noise: The standard deviation of the noise that differential privacy has added to each metric.
     """
 
     round: int
@@ -231,10 +261,11 @@ class StartingChanged:
 
 @value
 class SettingsEdited:
-    """The event that fields of the manifest were edited while the job runs.
+    """Fields of the manifest were edited while the job runs.
 
-    ``values``: the new numbers, by the names in `umbel.manifest.changes.EDIT_BOUNDS`. What is left out keeps its value.
-    Updates and quorum follow from the number of silos.
+    Attributes:
+        values: The new numbers, by the names in `umbel.manifest.changes.EDIT_BOUNDS`. An omitted field keeps its value.
+            Updates and quorum follow from the number of silos.
     """
 
     values: Mapping[str, float]

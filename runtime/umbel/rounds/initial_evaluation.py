@@ -49,7 +49,11 @@ class InitialEvaluation:
         return cls(is_missing=not event.metrics)
 
     def compare(self, job: FederatedJob, event: Evaluated, silos: str) -> None:
-        """Takes in a later evaluation. ``silos``: the digest of those behind its value."""
+        """Compares a later evaluation with the initial evaluation, and counts consecutive results that are far worse.
+
+        Args:
+            silos: The digest of the silos that took part in the later evaluation.
+        """
         if self.metric not in event.metrics and self.metric not in event.infinite:
             return
         metric = next((metric for metric in job.spec.metrics if metric.name == self.metric), None)

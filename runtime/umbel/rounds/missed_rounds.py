@@ -27,7 +27,11 @@ class MissedRounds:
         self.slow_in_open_round = max(self.slow_in_open_round, outcomes.timed_out)
 
     def note_commit(self, outcomes: RoundOutcomes, expected: int) -> None:
-        """``expected``: the number of silos that should have sent an update."""
+        """Counts the slow and absent silos of a committed round.
+
+        Args:
+            expected: The number of silos that should have sent an update.
+        """
         self.slow = self.slow_in_open_round
         self.slow_in_open_round = 0
         self.absent = max(0, expected - outcomes.full - outcomes.partial - outcomes.timed_out)
@@ -40,6 +44,10 @@ class MissedRounds:
             self.rounds_without_a_silo = 0
 
     def note_evaluation(self, late: int) -> None:
-        """``late``: the number of connected silos that had not answered at the deadline."""
+        """Updates the counts of late evaluations when an evaluation closes.
+
+        Args:
+            late: The number of connected silos that had not answered at the deadline.
+        """
         self.late_evaluations += late > 0
         self.late_evaluations_in_a_row = self.late_evaluations_in_a_row + 1 if late else 0

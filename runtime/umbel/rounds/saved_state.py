@@ -106,10 +106,13 @@ class SavedState:
         return 0 < self.closing_round <= self.committed
 
     def edited(self, name: str, manifest: float) -> float:
-        """Returns the value of a field that may have been edited while the job ran. ``manifest``: its value there.
+        """Returns the value of a field that may have been edited while the job ran.
 
-        An edit applies as long as the manifest still has the value that was edited. If a server starts again with a
-        newer manifest, the manifest's value applies.
+        An edit applies as long as the manifest still has the value that was edited. If a server restarts with a newer
+        manifest, the manifest's value applies.
+
+        Args:
+            manifest: The field's value in the manifest.
         """
         before, after = self.edits.get(name, (manifest, manifest))
         return after if before == manifest else manifest

@@ -32,9 +32,14 @@ class SiloSet:
         return cls(cls.of([*silos, f"#{count}"]).digest, count)
 
     def compare_with(self, reference: SiloSet, members: int) -> Comparison:
-        """Returns Same, Wider if this set becomes the new reference, or Other if its metrics cannot be compared.
+        """Compares this set of silos with the reference set.
 
-        ``members``: how many should evaluate. All of them are a new reference also after one was removed.
+        Args:
+            members: How many silos should evaluate. The set of all members becomes the new reference even after a
+                member was removed.
+
+        Returns:
+            Same, Wider if this set becomes the new reference, or Other if its metrics cannot be compared.
         """
         # Before the first evaluation, the reference is empty.
         if reference in (self, SiloSet()):

@@ -315,7 +315,11 @@ def _find_interruption(state: State, attempt: Attempt) -> str | None:
 
 
 def _cancel_training(state: State, attempt: Attempt, *, repeats: bool = False) -> None:
-    """``repeats``: another attempt at this round follows."""
+    """Cancels the tasks of the members that are still training.
+
+    Args:
+        repeats: Whether another attempt at this round follows.
+    """
     for silo in attempt.training:
         task = attempt.get_task(silo)
         same_work = repeats and state.membership.patient and task.round == attempt.round
@@ -373,8 +377,11 @@ def _count_outcomes(state: State, attempt: Attempt, *, deadline: bool) -> do.Rou
 
 
 def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutcomes, *, counted: bool) -> None:
-    """End an attempt without a new model. ``counted``: it counts towards ``maxConsecutiveAbandoned``, at which the job
-    fails."""
+    """Ends an attempt without a new model.
+
+    Args:
+        counted: Whether the attempt counts towards ``maxConsecutiveAbandoned``, at which the job fails.
+    """
     state.actions.append(do.Abandon(attempt.round, attempt.number, reason, counted, outcomes))
     state.unsaved = True
     state.gather()

@@ -30,11 +30,12 @@ from umbel.rounds.warnings import (
 class View:
     """A description of the engine's state at one moment.
 
-    ``phase``: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
-
-    ``round``: the one that is open, that is being evaluated or released, or that comes next. ``seconds_left``: to the
-    deadline of the training or evaluation; None in other phases. ``seconds_to_end``: until round ``total`` is done, at
-    the measured pace; None if that is unknown. A script or ``stopWhen`` may end the job sooner.
+    Attributes:
+        phase: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
+        round: The round that is open, is being evaluated or released, or comes next.
+        seconds_left: The time until the deadline of the training or evaluation. None in other phases.
+        seconds_to_end: The time until round ``total`` is done at the measured pace, or None if unknown. A script or
+            ``stopWhen`` may end the job sooner.
     """
 
     phase: str

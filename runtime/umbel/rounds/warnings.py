@@ -1,6 +1,6 @@
-"""Says when a training goes wrong without failing: silos miss rounds, time runs out, or the model becomes worse.
+"""Warns when training goes wrong without failing: silos miss rounds, time runs out, or the model gets worse.
 
-The console, the job's status and the report all show these texts. They have counts, and never name a silo.
+The console, the job status and the report all show these texts. The texts contain counts, and never name a silo.
 """
 
 from __future__ import annotations
@@ -85,7 +85,11 @@ def warnings_of(
     ended: bool,
     initial: InitialEvaluation | None = None,
 ) -> dict[str, str]:
-    """Returns the warnings about updates and the loss, by their kinds. ``timeout``: the round's, as edited."""
+    """Returns the warnings about updates and the loss, by kind.
+
+    Args:
+        timeout: The round's timeout, including edits made while the job runs.
+    """
     rounds = job.spec.rounds
     warnings = {}
     if work.had_no_full_update and rounds.partial_updates == "Rescale":

@@ -18,10 +18,13 @@ Point = dict[str, Any]
 
 
 def extended(curve: Iterable[Point], record: Mapping[str, Any]) -> tuple[Point, ...]:
-    """Returns the curve with the values of a released round. ``record``: as in history.jsonl.
+    """Returns the curve with the values of a released round added.
 
-    A restarted server may release a round's evaluation in a second record, which then completes the round's point.
-    A server that fell back to an older checkpoint trains rounds again, so their earlier points are dropped.
+    A restarted server may release a round's evaluation in a second record, which then completes the round's point. A
+    server that fell back to an older checkpoint trains rounds again, so their earlier points are dropped.
+
+    Args:
+        record: The round's record, as in history.jsonl.
     """
     values = {phase: dict(record[phase]) for phase in PHASES if record.get(phase)}
     if not values:

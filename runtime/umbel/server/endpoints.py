@@ -32,7 +32,11 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A port that is open. ``address``: as ``host:port``."""
+    """An open HTTP port.
+
+    Attributes:
+        address: In the form ``host:port``.
+    """
 
     address: str
     runner: web.AppRunner
@@ -44,7 +48,11 @@ class Endpoint:
 
 
 async def _bind(app: web.Application, address: str, fresh: FreshContext | None) -> Endpoint:
-    """Raises OSError if the address cannot be bound."""
+    """Serves ``app`` on ``address``, with TLS if ``fresh`` is given.
+
+    Raises:
+        OSError: The address cannot be bound.
+    """
     host, port = split(address)
     try:
         listening = listen(host, port)
@@ -61,7 +69,11 @@ async def _hide_versions(request: web.Request, response: web.StreamResponse) -> 
 
 
 async def serve_plain(address: str, metrics: Callable[[], bytes]) -> Endpoint:
-    """Raises OSError if the address cannot be bound."""
+    """Serves ``/healthz`` and ``/metrics`` without TLS.
+
+    Raises:
+        OSError: The address cannot be bound.
+    """
 
     async def healthz(request: web.Request) -> web.Response:
         return web.Response(text="ok\n")
@@ -78,9 +90,14 @@ async def serve_plain(address: str, metrics: Callable[[], bytes]) -> Endpoint:
 async def serve_admin(
     address: str, files: Credentials, control: OperatorControl, *, operator: str | None, observer: str | None
 ) -> Endpoint:
-    """``operator``, ``observer``: the URIs in their certificates; None if there is none.
+    """Serves the admin API with mutual TLS.
 
-    Raises OSError if the address cannot be bound or the certificate cannot be read.
+    Args:
+        operator: The URI in the operator's certificate, or None if there is no operator.
+        observer: The URI in the observer's certificate, or None if there is no observer.
+
+    Raises:
+        OSError: The address cannot be bound, or the certificate cannot be read.
     """
 
     @web.middleware

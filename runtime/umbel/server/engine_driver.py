@@ -39,8 +39,12 @@ T = TypeVar("T")
 class EngineDriver:
     """The coordinator's `Host` in a server.
 
-    ``coordinator``: creates the coordinator for this host. ``finished``: is set once the job has ended and its state is
-    on disk. ``exchange``: see `RoundExchange`.
+    Args:
+        coordinator: Creates the coordinator for this host.
+
+    Attributes:
+        finished: Set once the job has ended and its state is on disk.
+        exchange: See `RoundExchange`.
     """
 
     def __init__(
@@ -161,8 +165,11 @@ class EngineDriver:
                 return
 
     async def take_update(self, arrival: Arrival, receipt: int, counted: Callable[[], None]) -> pb.Ack:
-        """Returns the answer once the update's memory is overwritten. ``counted``: called if the update counts, before
-        that can close the round."""
+        """Passes an update to the coordinator, and returns the reply once the update's memory is overwritten.
+
+        Args:
+            counted: Called if the update is accepted, before the update can close the round.
+        """
         self._counted = counted
         refusal = self.coordinator.take_update(arrival, receipt)
         self._counted = lambda: None

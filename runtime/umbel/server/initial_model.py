@@ -59,17 +59,23 @@ class ScriptRefused(InitialModelError):
 
 @dataclass(frozen=True, slots=True)
 class LoadedModel:
-    """A model as a file or the app's `initial` has given it.
+    """A model that was read from a file or returned by the app's `initial`.
 
-    ``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
-    weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
-    of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them.
-    ``dtypes``: the job's types where they may differ from the file's, by name. ``in_file_precision``: the model with
-    the file's own tensors and types, as 0.2.0 read it. ``files``: where the arrays are from. ``specs``: what the app
-    says of its shared and frozen tensors. If the job starts from a file, the app's ``arrays`` are only those that its
-    library has converted from that file. ``warning``: says what the app does not use of the file. ``tied``: the app's
-    groups of names for one tensor. ``all_names``: the app's, private ones too; empty if its library has compared them.
-    ``expected``: the app's library expects every tensor of the file, even if it does not use it.
+    Attributes:
+        arrays: The tensors by name. If the job starts from a file, the app's model has only the tensors that its
+            library has converted from that file.
+        buffers: The names of the tensors that are not trained.
+        frozen: Digests of the weights that every silo already has, by name.
+        marked: Whether the source says which tensors are buffers. Files from other programs do not.
+        aliases: Maps each other name of a tied tensor to the name that represents the tensor.
+        dtypes: The job's types by tensor name, where they may differ from the file's.
+        in_file_precision: The model with the file's own tensors and types, as version 0.2.0 read it.
+        files: The files that the arrays come from.
+        specs: The type and shape that the app reports for each shared or frozen tensor.
+        warning: Describes the parts of the file that the app does not use.
+        tied: The app's groups of names that refer to one tensor.
+        all_names: All of the app's tensor names, including private ones. Empty if its library has compared the names.
+        expected: Whether the app's library expects every tensor of the file, even the tensors that it does not use.
     """
 
     arrays: Mapping[str, Array]
@@ -109,9 +115,15 @@ async def initial_model(
 ) -> LoadedModel:
     """Returns the model that ``spec.model.initial`` names.
 
-    ``paths``: folders from which the app is imported. ``folders``: where a relative path to a model file is looked up.
-    ``temporary``: the folder for temporary files, if not the system's. ``check``: compare a file with the app even if a
-    server would not. Raises InitialModelError or ModelUriError.
+    Args:
+        paths: The folders from which the app is imported.
+        folders: The folders in which a relative path to a model file is looked up.
+        temporary: The folder for temporary files, or None for the system's.
+        check: Compare a file with the app even if a server would not.
+
+    Raises:
+        InitialModelError: The model cannot be created, or does not fit the job.
+        ModelUriError: The model file cannot be fetched.
     """
     initial = job.spec.model.initial
     if initial.from_ != "Checkpoint":
@@ -152,7 +164,11 @@ def made_with(job: FederatedJob) -> str:
 
 
 def check_names(found: LoadedModel, job: FederatedJob) -> None:
-    """Raises InitialModelError unless the job gives the file's weights the meaning that they were trained with."""
+    """Checks that the job gives the file's weights the meaning that they were trained with.
+
+    Raises:
+        InitialModelError: The script's settings, the features, the classes or the preparation differ.
+    """
     if job.spec.app.script and found.of_script not in ("", made_with(job)):
         remedy = "keep these, or write it again with `umbel initial`; to compare seeds, leave spec.model.initial out"
         raise InitialModelError(f"{model_uri.INITIAL}: was made with {found.of_script}; {remedy}")
@@ -259,7 +275,11 @@ def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
 
 
 def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) -> None:
-    """Raises InitialModelError unless the file has values for each of the app's tensors that is not frozen."""
+    """Checks that the file has usable values for each of the app's tensors that is not frozen.
+
+    Raises:
+        InitialModelError: A tensor is missing, or its shape, type or range does not fit.
+    """
     plain = {WRAPPERS.sub("", name): array for name, array in given.items()} if marked else {}  # by an older version
     values = {**plain, **given}
     remedy = "name a checkpoint of this model, or remove spec.model.initial and load it"
@@ -316,10 +336,14 @@ async def from_app(
     file: LoadedModel | None = None,
     memory: float = math.inf,
 ) -> LoadedModel | None:
-    """Run the app's `initial` in a child process. Raises InitialModelError.
+    """Runs the app's `initial` in a child process.
 
-    ``file``: the model with which the job starts. Then the result is None if the app has no `initial`.
-    ``memory``: the bytes beyond which the child is killed.
+    Args:
+        file: The model file with which the job starts. If it is given and the app has no `initial`, the result is None.
+        memory: The child is killed if it uses more than this many bytes.
+
+    Raises:
+        InitialModelError: The child did not produce a usable model.
     """
     with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
@@ -406,7 +430,11 @@ def read_safetensors(path: Path) -> LoadedModel:
 
 
 def _buffers(text: str, names: list[str]) -> list[str]:
-    """Raises ValueError."""
+    """Parses the ``buffers`` metadata of a model file.
+
+    Raises:
+        ValueError: ``text`` is not a JSON list of tensor names from ``names``.
+    """
     try:
         listed = json.loads(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Runs the process that calls the app's `initial`, within limits of time and memory, and reads why it has failed."""
+"""Runs the process that calls the app's `initial`, within time and memory limits, and reports why it failed."""
 
 from __future__ import annotations
 
@@ -56,8 +56,13 @@ async def run(arguments: list[str], seconds: float, memory: float) -> tuple[int,
 
 
 async def _watch(child: Spawned, memory: float) -> None:
-    """Raises OverLimit as soon as the child takes more than ``memory`` bytes. A resource limit would not do,
-    because it also counts weights that are only allocated or mapped."""
+    """Polls the child's memory use until the child exits.
+
+    A resource limit would not work, because it also counts weights that are only allocated or mapped.
+
+    Raises:
+        OverLimit: The child uses more than ``memory`` bytes.
+    """
     while child.returncode is None and math.isfinite(memory):
         if own_memory(child.pid) > memory:
             raise OverLimit(f"the app's `initial` needs more than the {memory / MIB:.0f} MiB that are spare")

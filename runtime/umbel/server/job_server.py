@@ -322,7 +322,11 @@ class JobServer:
 
 
 def _open_initial_file(job: FederatedJob, state: Path, record: dict[str, Any] | None) -> History | None:
-    """``record``: the initial evaluation in the state file, which may come from the job that this one continues."""
+    """Opens the file for the initial model's evaluation, or returns None if the job has no such evaluation.
+
+    Args:
+        record: The initial evaluation in the state file, which may come from the job that this job continues.
+    """
     if record is None and not job.spec.evaluation.initial:
         return None
     return History(state / INITIAL_FILE, [record] if record else [])
@@ -335,7 +339,11 @@ def _global_model(job: FederatedJob, start: StartingState) -> GlobalModel:
 
 
 def _membership(job: FederatedJob, *, listed: bool) -> Membership | None:
-    """``listed``: the manifest lists the members. Otherwise the operator does so later, except for a pool."""
+    """Returns the job's membership, or None if the operator will send the members later.
+
+    Args:
+        listed: Whether the manifest lists the members. Ignored for a pool.
+    """
     now = time.monotonic()
     pool = job.spec.pool
     if pool is not None:
@@ -346,13 +354,13 @@ def _membership(job: FederatedJob, *, listed: bool) -> Membership | None:
 
 
 async def follow_starting(file: Path | None, names: Sequence[str], feed: Callable[[ev.Event], None]) -> None:
-    """Follows the file in which `umbel run` lists the silos whose processes it has started.
+    """Polls the file in which `umbel run` lists the silos that it has started, until canceled.
 
-    On a busy machine a silo may import its framework for longer than ``gatherSeconds``. A round without it would give
-    another model than the same job on an idle machine.
+    Each change is sent to the engine. On a busy machine a silo may take longer than ``gatherSeconds`` to import its
+    framework. A round without that silo would give a different model than the same job on an idle machine.
 
-    ``file``: has one place in ``names`` in each line, since no file of the server names a silo. Tells the engine
-    of each change, until canceled.
+    Args:
+        file: Has one index into ``names`` per line, because the server's files never name a silo.
     """
     known: frozenset[str] = frozenset()
     while file is not None:

@@ -68,7 +68,11 @@ REFUSALS = {  # reason -> (message, permanent)
 
 
 def refused(reason: str, seconds: float = 0.0) -> pb.Refused:
-    """``seconds``: how long the client has to stay away."""
+    """Builds the message that refuses a client.
+
+    Args:
+        seconds: How long the client has to wait before it reconnects.
+    """
     message, permanent = REFUSALS[reason]
     spoken = " and ".join(map(str, PROTOCOL_VERSIONS))
     known = reason if reason in pb.RefusalReason.keys() else "NO_COMMON_VERSION"  # noqa: SIM118
@@ -121,8 +125,13 @@ def welcome(
     scalars: Iterable[str],
     features: Collection[str] = (),
 ) -> pb.ServerMessage:
-    """``config``: the settings for this silo. ``layouts``: the model's layout and an update's. ``scalars``: names of
-    values that the strategy needs besides the metrics. ``features``: those in the client's Hello.
+    """Builds the Welcome message, which describes the job to a client.
+
+    Args:
+        config: The settings for this silo.
+        layouts: The layouts of the model and of an update.
+        scalars: The names of the values that the strategy needs besides the metrics.
+        features: The features in the client's Hello.
     """
     down, up = layouts
     metrics = [pb.Metric(name=m.name, min=m.min, max=m.max) for m in job.spec.metrics]

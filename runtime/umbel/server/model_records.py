@@ -1,4 +1,4 @@
-"""A server's part in the records of its job's models: it keeps the origin, and tells the silos and the object store."""
+"""The server's role in model records: it stores the origin, and sends the records to the silos and the object store."""
 
 from __future__ import annotations
 
@@ -22,9 +22,11 @@ from umbel.server.telemetry.logs import Log
 
 
 class ModelRecords:
-    """No fault in here stops the job, or keeps anybody from getting the model.
+    """Provides the records of a job's models. An error here never stops the job or blocks access to the model.
 
-    ``config_of``: returns the config that a silo's code gets. ``rows_at``: returns the silos' rows at the job's end.
+    Args:
+        config_of: Returns the config that a silo's code gets.
+        rows_at: Returns the silos' rows at the end of the job.
     """
 
     def __init__(

@@ -95,7 +95,11 @@ class OperatorControl:
             self._driver.feed(ev.MembersChanged(self._members))
 
     def set_settings(self, own: Mapping[str, Mapping[str, Any]]) -> None:
-        """``own``: the settings of single silos, by name. A silo gets its settings when it connects."""
+        """Replaces the per-silo settings. A silo gets its settings when it connects.
+
+        Args:
+            own: The settings by silo name.
+        """
         if own != self._settings.own:
             self._log("edited", what="settings")
             self._settings.own = own
@@ -111,7 +115,14 @@ class OperatorControl:
         self._driver.feed(ev.StartingChanged(silos, first_round_only=True))
 
     def apply_edits(self, values: Mapping[str, float]) -> None:
-        """``values``: the new numbers, as in `ev.SettingsEdited`. Raises JobError, and then changes nothing."""
+        """Applies edits of the manifest to the running job.
+
+        Args:
+            values: The new numbers, as in `ev.SettingsEdited`.
+
+        Raises:
+            JobError: The quorum is too low. No edit is applied.
+        """
         if "quorum" in values and values["quorum"] < self._driver.engine.least_quorum:
             least = self._driver.engine.least_quorum
             fault = f"{values['quorum']} is less than spec.privacy.minCohort and spec.strategy allow"

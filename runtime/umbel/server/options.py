@@ -10,10 +10,11 @@ from umbel.wire.credentials import Credentials
 
 @dataclass(frozen=True)
 class Options:
-    """What `umbel server` was called with.
+    """The command-line options of `umbel server`.
 
-    ``listen``: a URL for each transport; if it is empty, the job's transports and ports decide. ``paths``: folders from
-    which the app is imported.
+    Attributes:
+        listen: One URL for each transport. If empty, the job's transports and ports are used.
+        paths: The folders from which the app is imported.
     """
 
     job: Path

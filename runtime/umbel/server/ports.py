@@ -1,4 +1,4 @@
-"""Opens and closes the ports of a server: those for clients, the admin port, and the plain one."""
+"""Opens and closes a server's ports: the client ports, the admin port, and the plain HTTP port."""
 
 from __future__ import annotations
 
@@ -40,8 +40,17 @@ class Ports:
         exposition: Callable[[float | None], bytes],
         window: int = 0,
     ) -> Ports:
-        """``service``: gets the job as it is for one transport. ``exposition``: gets the time at which the server's
-        certificate expires. ``window``: see `Limits`. Raises OSError and TransportError."""
+        """Opens all ports of a server.
+
+        Args:
+            service: Creates the service from the job as it applies to one transport.
+            exposition: Returns the text of ``/metrics``, given the time at which the server's certificate expires.
+            window: See `Limits`.
+
+        Raises:
+            OSError: An address cannot be bound, or the certificate cannot be read.
+            TransportError: A URL has no usable transport.
+        """
         limits = Limits(members, options.trust_domain, job.spec.rounds.timeout_seconds, control.keys.admits, window)
         urls = options.listen or [f"{scheme}://0.0.0.0:{port}" for scheme, port in job.spec.server.ports.items()]
         transports = [(registry.transport_for(url), url) for url in urls]

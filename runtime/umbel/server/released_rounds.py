@@ -16,9 +16,13 @@ ROUNDS_KEPT = 20  # history.jsonl has all of them
 class ReleasedRounds:
     """The released values up to one round.
 
-    ``rounds``: the records of the last rounds. ``bytes``: the sums of all rounds, by direction. ``latest``: the newest
-    metrics, by phase. ``best``: the best model; {} if none is kept. ``curve``: the metrics of some rounds of the
-    whole job. ``initial``: the record of spec.evaluation.initial; {} without one.
+    Attributes:
+        rounds: The records of the most recent rounds.
+        bytes: The traffic of all rounds, by direction.
+        latest: The newest metrics, by phase.
+        best: The description of the best model, or {} if no best model is kept.
+        curve: The metrics of a sample of rounds from the whole job.
+        initial: The record of ``spec.evaluation.initial``, or {} if there is none.
     """
 
     rounds: tuple[dict[str, Any], ...] = ()
@@ -54,7 +58,11 @@ class ReleasedRounds:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> ReleasedRounds:
-        """``data``: {} for a new job. Earlier releases wrote no ``best`` and no ``curve``."""
+        """Restores the values from the state file.
+
+        Args:
+            data: {} for a new job. Earlier releases did not write the keys ``best`` and ``curve``.
+        """
         if not data:
             return cls()
         curve = tuple(data["curve"]) if "curve" in data else curve_of(data["rounds"])

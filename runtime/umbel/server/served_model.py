@@ -1,11 +1,12 @@
 """The model that the server serves: as a buffer to compute in, and as encoded frames to send.
 
-Each of the two is as large as the model. A commit writes the next version into the buffer, while silos may still fetch
-the frames of the version before. In buffered mode, the frames of earlier versions are kept for silos that still train
-on them. The frames of a large model are made on demand, and are a copy only while somebody needs an earlier version.
+The buffer and the frames are each as large as the model. A commit writes the next version into the buffer, while silos
+may still fetch the frames of the previous version. In buffered mode, the frames of earlier versions are kept for silos
+that still train on them. The frames of a large model are made on demand, and are copied only while a silo needs an
+earlier version.
 
-If the job compresses the model, there are frames of its encoded form too. Older clients, and all clients at the end of
-the job, get the others. With int4, what is encoded is the difference to the version before.
+If the job compresses the model, there are also frames of the compressed model. Older clients, and all clients at the
+end of the job, get the uncompressed frames. With int4, the difference from the previous version is encoded.
 """
 
 from __future__ import annotations
@@ -32,9 +33,12 @@ from umbel.wire.transport import Broadcast
 class ServedModel:
     """The model that silos can download.
 
-    ``version``: the number of the round that made the published model; 0 for the initial model. ``earlier_in_use``:
-    returns the earlier versions that silos may still need. ``allocate``: provides the memory for every copy, if the
-    server has a spool; then all frames are made on demand.
+    Args:
+        allocate: Provides the memory for every copy if the server has a spool. All frames are then made on demand.
+
+    Attributes:
+        version: The number of the round that produced the published model, or 0 for the initial model.
+        earlier_in_use: Returns the earlier versions that silos may still need.
     """
 
     def __init__(
@@ -77,7 +81,7 @@ class ServedModel:
         return codec if codec in self._earlier.get(version, self._broadcasts) else ""
 
     def digest_of(self, version: int, codec: str = "") -> str:
-        """Returns the digest of a version that is published or still in use. ``codec``: selects an encoded form."""
+        """Returns the digest of a version that is published or still in use, in the encoding that ``codec`` selects."""
         found = self._earlier.get(version, self._broadcasts)
         return found[codec].digest.hex() if found else ""
 

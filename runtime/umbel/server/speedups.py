@@ -11,10 +11,12 @@ from umbel.tensors.layout import Layout
 
 
 def use_spare_memory(job: FederatedJob, layout: Layout, *, beside_silos: bool) -> SpareMemory:
-    """Starts to compile the fused loops, and returns the sizes for the transfers.
+    """Starts compiling the fused loops, and returns the sizes for the transfers.
 
-    The server's limit is that of its container, or else one that the manifest states. ``beside_silos``: it is started
-    by `umbel run`, whose silos share any limit with it.
+    The server's memory limit is its container's limit, or else the limit in the manifest.
+
+    Args:
+        beside_silos: Whether `umbel run` started the server, so that the silos share any memory limit with it.
     """
     installed = machine.installed_memory()
     limit = machine.container_limit()

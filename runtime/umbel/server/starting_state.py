@@ -33,10 +33,16 @@ STAYS_HALF = (
 class StartingState:
     """The model and the state with which a server starts.
 
-    ``down``, ``up``: the layouts of the model and of an update. ``model``: in layout ``down``. ``round``: the round
-    that made it. ``info``: the checkpoint that it comes from; None for a new job. ``state``: the saved state of round
-    engine and publication. ``skipped``: names of newer checkpoints that are damaged. ``spool``: set if the job has
-    one; then ``model`` is a mapped file in it. ``modules``: as in `LoadedModel`; empty if the app was not called.
+    Attributes:
+        down: The layout of the model.
+        up: The layout of an update.
+        model: The model's bytes, in the layout ``down``.
+        round: The round that produced the model.
+        info: The checkpoint that the model comes from, or None for a new job.
+        state: The saved state of the round engine and the publication.
+        skipped: The names of newer checkpoints that are damaged.
+        spool: The job's spool, if it has one. ``model`` is then a mapped file in the spool.
+        modules: As in `LoadedModel`. Empty if the app was not called.
     """
 
     store: CheckpointStore
@@ -55,9 +61,14 @@ class StartingState:
 async def starting_state(
     job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path] = ()
 ) -> StartingState:
-    """``paths``: folders from which the app is imported. ``folders``: where a relative path to a model is looked up.
+    """Loads the last checkpoint, or else creates the state of a new job.
 
-    Raises InitialModelError, LayoutError, CheckpointError or ModelUriError, each with one line for the user.
+    Args:
+        paths: The folders from which the app is imported.
+        folders: The folders in which a relative path to a model is looked up.
+
+    Raises:
+        InitialModelError, LayoutError, CheckpointError, ModelUriError: Each has a one-line message for the user.
     """
     spool = SpoolFolder(store.directory.parent / "spool") if job.spec.server.spool else None
     loaded = store.load(mapped=spool is not None)
@@ -103,7 +114,11 @@ async def _initial_state(
     spool: SpoolFolder | None,
     earlier: Layout | None = None,
 ) -> StartingState:
-    """``earlier``: the layout of the job that this one continues."""
+    """Creates the state of a new job from its initial model.
+
+    Args:
+        earlier: The layout of the job that this job continues.
+    """
     space = disk_space(store.directory.parent)  # before the initial model's temporary files are in the spool
     initial = await initial_model(job, paths, folders, spool.path if spool else None)
     if earlier is not None:
@@ -134,9 +149,13 @@ def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]
 
 
 def _without_local(arrays: Mapping[str, Array], local: Iterable[str]) -> dict[str, Array]:
-    """Leave out the tensors that stay in the silos. ``local``: patterns of their names.
+    """Returns ``arrays`` without the tensors that stay in the silos.
 
-    Raises InitialModelError if no tensor is left.
+    Args:
+        local: Patterns for the names of those tensors.
+
+    Raises:
+        InitialModelError: No tensor is left.
     """
     patterns = list(local)
     shared = {name: array for name, array in arrays.items() if not matches(name, patterns)}

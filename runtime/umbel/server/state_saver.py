@@ -28,7 +28,8 @@ SAVE_PAUSES = (0.0, 0.5, 2.0)  # seconds before each try to write the state file
 class StateSaver:
     """The server's `Storage`.
 
-    ``bytes_held``: returns how much memory the uploads take.
+    Attributes:
+        bytes_held: Returns how much memory the uploads use.
     """
 
     store: CheckpointStore
@@ -42,7 +43,11 @@ class StateSaver:
     _ended: deque[Traffic] = field(default_factory=deque)  # that of each round that waits for `publish`
 
     async def write_checkpoint(self, round: int, state: SavedState) -> None:
-        """Raises CheckpointError. Then the earlier checkpoints are as they were."""
+        """Saves the model and the state in the worker thread.
+
+        Raises:
+            CheckpointError: The write failed. Earlier checkpoints are unchanged.
+        """
         model = self.model
         arguments = (round, model.model, model.query.down, model.arrays(), self.publication.state(state))
         self.publication.checkpointed(await self.worker.run(self.store.save, *arguments))

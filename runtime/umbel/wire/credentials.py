@@ -10,8 +10,9 @@ from pathlib import Path
 class Credentials:
     """The PEM files of one identity. They are read again whenever they change on disk.
 
-    ``device``: for the certificate of a pool, which all of its devices have, the name of this one: 16 to 64 letters and
-    digits, drawn at random.
+    Attributes:
+        device: This device's name, if the certificate belongs to a pool and so is shared by all its devices. The name
+            has 16 to 64 random letters and digits.
     """
 
     certificate: Path

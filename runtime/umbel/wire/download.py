@@ -14,7 +14,8 @@ from umbel.wire.transport import TransportError
 class Download:
     """A transfer of a model into a buffer.
 
-    ``held``: how many bytes of this model ``into`` already has, from a transfer that broke off.
+    Args:
+        held: How many bytes of this model ``into`` already has from an interrupted transfer.
     """
 
     def __init__(self, into: NDArray[np.uint8], held: int) -> None:

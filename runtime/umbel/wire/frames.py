@@ -73,11 +73,13 @@ def next_length(sent: int, seconds: float) -> int:
 
 
 def longest(length: int, *, quick: bool) -> int:
-    """Returns the most data in one frame of a transfer of ``length`` bytes. A frame that breaks off is sent again, so
-    it is a small part of the whole.
+    """Returns the maximum bytes of data in one frame of a transfer of ``length`` bytes.
 
-    ``quick``: the last transfer took less than `QUICK_SECONDS`. Then a short one is not divided, which would make its
-    round a third slower.
+    An interrupted frame is sent again, so each frame is a small part of the transfer.
+
+    Args:
+        quick: Whether the last transfer took less than `QUICK_SECONDS`. If so, a short transfer is not split, because
+            splitting would make its round a third slower.
     """
     part = min(max(SHORTEST_FRAME_BYTES, length // 12), FRAME_BYTES)
     return SHORT_BYTES if quick and length <= SHORT_BYTES else part
@@ -153,10 +155,13 @@ class FramesOnDemand(Sequence[bytes]):
         return tuple(map(data_frame, found)) if isinstance(index, slice) else data_frame(found)
 
     def detach(self, allocate: Allocate | None = None) -> None:
-        """Copies the data, so that the model may change. ``allocate``: provides the copy's memory.
+        """Copies the data, so that the model may change.
 
-        If that fails, the rest of a running download is zeros, which the client refuses by the digest. It must not get
-        a model that is not committed.
+        If the copy cannot be allocated, the rest of a running download is zeros, which fail the client's digest check.
+        The client must never get a model that is not committed.
+
+        Args:
+            allocate: Provides the memory for the copy.
         """
         lengths = [len(piece) for piece in self._pieces]
         try:

@@ -11,12 +11,15 @@ UNNAMED = f"the certificate must name one silo and nothing else, or a pool; then
 
 
 def member_of(names: Sequence[bytes], uris: Sequence[bytes], trust_domain: str, device: str) -> str | None:
-    """Returns the name of a silo, or that of a device as ``<pool>/<device>``.
+    """Returns the name of a silo, or the name of a device as ``<pool>/<device>``.
 
     Returns None unless the certificate has exactly one subject alternative name, a URI
-    ``spiffe://<trust-domain>/silo/<name>`` or ``…/pool/<name>``. ``names`` has the names of all types without their
-    types. A DNS name may look like a URI, so ``uris`` has to contain the same name. ``device``: what the caller calls
-    itself. Only the certificate of a pool needs it: all devices of a pool have the same one.
+    ``spiffe://<trust-domain>/silo/<name>`` or ``…/pool/<name>``.
+
+    Args:
+        names: The subject alternative names of all types, without their types.
+        uris: The names of type URI. A DNS name may look like a URI, so the name has to be in this list too.
+        device: The name that the caller gives itself. Needed only for a pool, whose devices all share one certificate.
     """
     if len(names) != 1 or list(uris) != list(names):
         return None

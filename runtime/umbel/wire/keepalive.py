@@ -6,10 +6,12 @@ import socket
 
 
 def set_timing(connection: socket.socket, *, idle: int, interval: int, probes: int) -> None:
-    """Sets the timing of keepalive probes. A setting that the system does not have keeps the system's default.
+    """Sets the timing of keepalive probes. A setting that the system lacks keeps the system's default.
 
-    ``idle``: seconds of silence before the first probe. ``interval``: seconds between probes. ``probes``: how many may
-    stay unanswered.
+    Args:
+        idle: The seconds of silence before the first probe.
+        interval: The seconds between probes.
+        probes: How many probes may stay unanswered.
     """
     idle_name = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # the name on macOS
     for name, value in ((idle_name, idle), ("TCP_KEEPINTVL", interval), ("TCP_KEEPCNT", probes)):

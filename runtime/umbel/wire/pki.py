@@ -165,7 +165,11 @@ class Authority:
 
     @classmethod
     def from_pem(cls, bundle: bytes, key_pem: bytes) -> Authority:
-        """Raises ValueError if the key belongs to no certificate of the bundle."""
+        """Loads an authority from a PEM bundle of CA certificates and the private key of one of them.
+
+        Raises:
+            ValueError: The key is not ECDSA or RSA, or belongs to no certificate in the bundle.
+        """
         key = serialization.load_pem_private_key(key_pem, password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
             raise ValueError("not an ECDSA or RSA key")

@@ -67,8 +67,11 @@ def checked(name: str, url: str, schemes: tuple[str, ...] = ("http",)) -> str:
 
 
 def excluded(host: str, port: int, listed: str) -> bool:
-    """Whether ``listed``, the value of NO_PROXY, contains ``host``: by name, by a parent domain, or in an address
-    range."""
+    """Returns whether NO_PROXY matches ``host`` by name, by a parent domain, or by an address range.
+
+    Args:
+        listed: The value of NO_PROXY.
+    """
     return any(_matches(host.strip("[]").lower().rstrip("."), port, entry) for entry in listed.split(","))
 
 

@@ -54,8 +54,14 @@ class _LeanProtocol(sslproto.SSLProtocol):
 async def accept(
     connection: socket.socket, context: ssl.SSLContext, protocol: asyncio.Protocol, seconds: float
 ) -> None:
-    """Like asyncio's `connect_accepted_socket`, but with the shared buffer. ``seconds``: for the handshake. Raises
-    OSError."""
+    """Accepts a TLS connection like asyncio's `connect_accepted_socket`, but with the shared buffer.
+
+    Args:
+        seconds: The timeout for the handshake.
+
+    Raises:
+        OSError: The handshake failed or timed out.
+    """
     loop = asyncio.get_running_loop()
     done: asyncio.Future[None] = loop.create_future()
     options: dict[str, Any] = {"server_side": True, "ssl_handshake_timeout": seconds}
@@ -73,10 +79,13 @@ async def accept(
 
 
 class ServerConnection(ssl.SSLObject):
-    """The TLS of one connection, at the server. ``since``: the end of the handshake, in `time.monotonic` seconds.
-    ``identity``: the URI in the caller's certificate, or None unless that is its only name.
+    """The server's TLS state for one connection.
 
-    All devices of a pool show the same certificate, so its content is kept once and not for each connection.
+    All devices of a pool present the same certificate, so its content is stored once and not per connection.
+
+    Attributes:
+        since: When the handshake ended, in `time.monotonic` seconds.
+        identity: The URI in the caller's certificate, or None unless the URI is the certificate's only name.
     """
 
     since = 0.0
@@ -125,7 +134,11 @@ class FreshContext:
     """
 
     def __init__(self, files: Credentials) -> None:
-        """Raises OSError (ssl.SSLError is one) if the files cannot be used."""
+        """Creates the server's TLS context from the files.
+
+        Raises:
+            OSError: The files cannot be used. This includes ssl.SSLError.
+        """
         self._files = files
         self._stamps = self._look()
         self.context = _context(files)
@@ -162,7 +175,11 @@ def _context(files: Credentials) -> ssl.SSLContext:
 
 
 def client_context(files: Credentials) -> ssl.SSLContext:
-    """Raises OSError (ssl.SSLError is one) if the files cannot be used."""
+    """Creates a client's TLS 1.3 context from the files.
+
+    Raises:
+        OSError: The files cannot be used. This includes ssl.SSLError.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(files.certificate, files.key)

@@ -92,9 +92,11 @@ class Service(Protocol):
         ...
 
     def unreadable(self, silo: str, *, cut_off: bool = False) -> None:
-        """Notes that an upload did not begin with a header and is refused. The silo's part in the attempt is over.
+        """Records that an upload was refused for not beginning with a header. The silo's part in the attempt is over.
 
-        ``cut_off``: no byte had come. Then the connection may have broken, and the silo may send its update again.
+        Args:
+            cut_off: Whether no byte arrived. The connection may then have broken, and the silo may send its update
+                again.
         """
         ...
 

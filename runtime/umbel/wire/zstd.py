@@ -29,7 +29,12 @@ ReadInto = Callable[[codecs.Flat], None]  # fills its argument with the next byt
 
 
 def compress(pieces: Iterable[memoryview], length: int) -> Iterator[bytes]:
-    """Yields the frame in parts, which may be empty. ``pieces``: the pieces of an int8 update with ``length`` bytes."""
+    """Yields the zstd frame in parts, which may be empty.
+
+    Args:
+        pieces: The pieces of an int8 update.
+        length: The total bytes of the pieces.
+    """
     compressor = zstandard.ZstdCompressor(level=LEVEL).compressobj(size=length)
     for piece in pieces:
         yield compressor.compress(piece)
@@ -73,9 +78,15 @@ def _check_header(frame: memoryview, content: int) -> None:
 
 @contextlib.contextmanager
 def inflating(read_into: ReadInto, length: int, content: int) -> Iterator[ReadInto]:
-    """Yields a function that reads the ``content`` bytes in a frame that is not in memory. Raises FrameError.
+    """Yields a function that reads the decompressed content of a frame that is not in memory.
 
-    ``read_into``: reads the frame, which has ``length`` bytes.
+    Args:
+        read_into: Reads the compressed frame.
+        length: The size of the frame in bytes.
+        content: The size of the decompressed content in bytes.
+
+    Raises:
+        FrameError: The bytes are not a zstd frame, or the content has another size.
     """
     source = _FrameSource(read_into, length, content)
 

@@ -54,7 +54,11 @@ class Respondent:
         self._offered = questions_of(app)
 
     def answer(self, name: str, payload: bytes) -> Answer:
-        """Raises Refusal, also in place of any exception of the user's code, which is then its cause."""
+        """Calls the app's method ``name`` with the packed arguments, and encodes its result.
+
+        Raises:
+            Refusal: The question cannot be answered. Any exception in the user's code becomes the cause of a Refusal.
+        """
         if name not in self._offered:
             raise Refusal("UnknownQuestion", f"marked with @umbel.question: {', '.join(self._offered) or 'nothing'}")
         method = getattr(self._app, name)

@@ -65,9 +65,15 @@ def run_in_process(
     keep_saved: bool = False,
     progress: Callable[[str], None] = lambda text: None,
 ) -> Outcome:
-    """The program gets the analysis, the thresholds, the seed and by default the config of the first silo.
+    """Runs a program against ``silos``, and returns its outcome.
 
-    ``state``: as after a restart. Raises ProgramError. The cause of a SilosRefused is the first silo's own Refusal.
+    The program gets the analysis, the thresholds, the seed and by default the config of the first silo.
+
+    Args:
+        state: The saved state with which the program starts, as after a restart.
+
+    Raises:
+        ProgramError: The program failed. The cause of a SilosRefused is the first silo's own Refusal.
     """
     outcome = Outcome()
     first = silos[0]

@@ -20,7 +20,11 @@ HEAD = 8  # bytes for the length of the JSON text
 
 
 def pack(values: Mapping[str, Any]) -> bytes:
-    """Raises TypeError, which names the path to what cannot be packed."""
+    """Encodes JSON values and NumPy arrays as bytes.
+
+    Raises:
+        TypeError: A value cannot be packed. The message names the path to that value.
+    """
     arrays: list[bytes] = []
 
     def extract_arrays(value: Any, path: str) -> Any:
@@ -45,7 +49,11 @@ def pack(values: Mapping[str, Any]) -> bytes:
 
 
 def unpack(packed: bytes) -> dict[str, Any]:
-    """Raises ValueError."""
+    """Decodes the result of `pack`.
+
+    Raises:
+        ValueError: The bytes are not packed values.
+    """
     start = HEAD + int.from_bytes(packed[:HEAD], "little")
     text_end = start
 

@@ -36,8 +36,9 @@ MAX_RESTARTS = 2  # of a client during its tasks, without a result in between; t
 class ConnectedMember:
     """A member that has a session.
 
-    ``eligible`` is False after the silo has declined as not eligible. It gets no task until it declares again.
-    ``participations_left``: under maxParticipations, what it has declared, less the tasks of this session.
+    Attributes:
+        eligible: False after the silo has declined as not eligible. The silo gets no task until it declares again.
+        participations_left: Under maxParticipations, the number that the member declared minus this session's tasks.
     """
 
     number: int
@@ -48,7 +49,11 @@ class ConnectedMember:
 
 @dataclass(slots=True)
 class LoadingMember:
-    """A silo that has connected and not joined yet. ``left_at``: when it lost its connection, if it has none now."""
+    """A silo that has connected but not joined yet.
+
+    Attributes:
+        left_at: When the silo lost its connection, if it is disconnected now.
+    """
 
     since: float
     left_at: float = math.inf
@@ -257,14 +262,19 @@ class Membership:
     # ---- which members are asked
 
     def send_to_rest(self, busy: Collection[str]) -> None:
-        """Called while the next round is awaited. ``busy``: members that still train. Only devices of a pool rest."""
+        """Sends members away to rest while the next round is awaited. Only the devices of a pool rest.
+
+        Args:
+            busy: The members that are still training.
+        """
 
     def select_cohort(
         self, count: int, busy: Collection[str] = (), *, by_examples: bool, seed: int, round: int, attempt: int
     ) -> dict[str, int]:
-        """Select ``count`` available members for an attempt. Returns them with the numbers of their examples.
+        """Selects ``count`` available members for an attempt, and returns the number of examples of each.
 
-        ``busy``: members that still train for an earlier attempt.
+        Args:
+            busy: The members that are still training for an earlier attempt.
         """
         idle = {silo: examples for silo, examples in self.available().items() if silo not in busy}
         return select(idle, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)

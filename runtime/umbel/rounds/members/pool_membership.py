@@ -69,13 +69,15 @@ class Pace:
 
 
 class PoolMembership(Membership):
-    """The members of a job with a pool: the devices that are connected at the moment.
+    """The members of a job with a pool: the devices that are currently connected.
 
-    ``name``: the pool's name; its devices' names begin with it and a slash. ``updates``: wanted in each round.
-    ``waiting``: the most devices that stay connected while they have no task. ``rest``: the seconds for which a device
-    that was selected stays away; 0: it need not.
+    ``_idle`` has the devices that can be selected. With a ``rest``, it excludes the devices of the last cohort.
 
-    ``_idle`` has the devices that can be selected. With a ``rest``, those of the last cohort are not among them.
+    Args:
+        name: The pool's name. Each device's name begins with the pool's name and a slash.
+        updates: The number of updates wanted in each round.
+        waiting: The maximum number of devices that stay connected without a task.
+        rest: The seconds for which a selected device stays away afterwards, or 0 for no rest.
     """
 
     sampled = True

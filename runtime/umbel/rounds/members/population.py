@@ -22,13 +22,17 @@ SESSION = 1  # a virtual client has one session for the whole job
 
 
 class Population(Membership):
-    """The ``size`` clients of a simulation, which are all available at any time unless ``presence`` says otherwise.
+    """The clients of a simulation, which are all available at any time unless ``presence`` says otherwise.
 
-    ``name`` turns a number below ``size`` into a client's name. ``examples`` returns the number of examples of each
-    named client; it is called for the members of a cohort only. The same ``panel`` clients evaluate every model, so
-    that a curve shows how the model changes and not how the sample does. A client without examples neither trains nor
-    evaluates, as a real one could not join. ``listed``: the clients are the silos of the manifest, and are selected
-    exactly as a server selects them.
+    A client without examples neither trains nor evaluates, because a real client without examples could not join.
+
+    Args:
+        size: The number of clients.
+        name: Turns a number below ``size`` into a client's name.
+        examples: Returns the number of examples of each named client. Called only for the members of a cohort.
+        panel: The number of clients that evaluate. The same clients evaluate every model, so that a curve shows changes
+            in the model and not in the sample.
+        listed: Whether the clients are the silos of the manifest, which are selected exactly as a server selects them.
     """
 
     patient = False

@@ -1,7 +1,7 @@
-"""Decides which clients of a simulated population can be selected at a time.
+"""Decides which clients of a simulated population can be selected at a given time.
 
-A device takes part only while it is idle, charging and on an unmetered network. How many are depends on the hour of the
-day. A device that was selected is left alone for a while.
+A device takes part only while it is idle, charging and on an unmetered network. The share of such devices depends on
+the hour of the day. A device that was selected is not selected again for a while.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ EMPTY_HASH = hashlib.blake2b(digest_size=7)  # a copy is made faster than a new 
 class Presence:
     """A model of when simulated devices are available.
 
-    ``eligible``: the share of devices that are eligible, for each hour of the day; empty: all of them always. ``rest``:
-    seconds before a device can be selected again. ``clock``: returns the virtual time, which begins at midnight.
+    Args:
+        eligible: The share of devices that are eligible, for each hour of the day. If empty, all are always eligible.
+        rest: The seconds before a device can be selected again.
+        clock: Returns the virtual time, which begins at midnight.
     """
 
     def __init__(self, eligible: Sequence[float], rest: float, *, seed: int, clock: Callable[[], float]) -> None:

@@ -36,10 +36,12 @@ def invitations(wanted: int, rate: float, available: int) -> int:
 def select(
     candidates: Mapping[str, int], count: int, *, by_examples: bool, seed: int, round: int, attempt: int
 ) -> dict[str, int]:
-    """Select ``count`` of the ``candidates`` without replacement. Equal arguments give the same selection.
+    """Selects ``count`` of the ``candidates`` without replacement. Equal arguments give the same selection.
 
-    ``candidates``: the number of examples of each silo. ``by_examples``: each draw is in proportion to the examples of
-    the silos that remain. The silos with the smallest −ln(u)/weight are such a sample (Efraimidis and Spirakis, 2006).
+    Args:
+        candidates: The number of examples of each silo.
+        by_examples: Draw each remaining silo in proportion to its examples. The silos with the smallest −ln(u)/weight
+            are such a sample (Efraimidis and Spirakis, 2006).
     """
     generator = random.Random(f"{seed}/{round}/{attempt}")
     keys = {}

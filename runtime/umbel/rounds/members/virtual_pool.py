@@ -1,8 +1,8 @@
 """The members of a simulated job with ``spec.pool``: a server's `PoolMembership`, at which virtual devices arrive.
 
-The pool decides who stays, who is selected, and for how long a device is sent away. This module plays the devices.
-Before each round as many arrive as the pace aims at, or as fill the free places, so the cost does not depend on the
-population. They are drawn from those that are eligible and were not told to stay away.
+The pool decides which devices stay, which are selected, and for how long a device is sent away. This module simulates
+the devices. Before each round, enough devices arrive to meet the pace's target or to fill the free places, so the cost
+does not depend on the population. They are drawn from the eligible devices that were not told to stay away.
 """
 
 from __future__ import annotations
@@ -20,8 +20,12 @@ from umbel.rounds.members.presence import Presence
 class VirtualPool(PoolMembership):
     """A pool whose devices are simulated.
 
-    ``size``, ``name``, ``examples``: see `Population`. ``timed``: rounds take virtual time. If they take none, a device
-    that found no place may come again at once, because its time would never come.
+    Args:
+        size: See `Population`.
+        name: See `Population`.
+        examples: See `Population`.
+        timed: Whether rounds take virtual time. If not, a device that found no free place may return at once, because
+            the clock would never reach its return time.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """The server's side of the protocol: the calls that silos make.
 
-Each call is checked before the round engine learns of it. First comes the identity, which the transport has proven,
-then the membership, and then what was sent. No name of a silo gets into a log, a count or an error.
+Each call is checked before it reaches the round engine: first the identity, which the transport has authenticated, then
+the membership, and then the content. Silo names never appear in a log, a count or an error.
 """
 
 from __future__ import annotations
@@ -30,8 +30,11 @@ from umbel.wire.transport import Broadcast, Bytes, Refusal
 
 
 class FederationService:
-    """The server's implementation of `umbel.wire.transport.Service`. ``layouts``: the model's layout and an update's.
-    ``join_limit``: for the devices of a pool; silos have none.
+    """The server's implementation of `umbel.wire.transport.Service`.
+
+    Args:
+        layouts: The layouts of the model and of an update.
+        join_limit: The limit for the devices of a pool. Silos have no such limit.
     """
 
     def __init__(

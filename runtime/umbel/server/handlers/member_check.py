@@ -23,7 +23,11 @@ class MemberCheck:
         self._traffic = traffic
 
     def check(self, silo: str, job_uid: str, method: str) -> None:
-        """Raises Refusal if the silo is not a member, or means another job."""
+        """Checks that a call comes from a member and is meant for this job.
+
+        Raises:
+            Refusal: The silo is not a member, or ``job_uid`` belongs to another job.
+        """
         if not self._engine.is_member(silo):
             self._traffic.requests[method, "PERMISSION_DENIED"] += 1
             raise Refusal("PERMISSION_DENIED", "not a member of this job")

@@ -80,7 +80,11 @@ class UpdateReceiver:
         return header.length if is_accepted or self._uploads.is_checking(silo, token) else received
 
     def unreadable(self, silo: str, *, cut_off: bool) -> None:
-        """Note that an upload had no readable header. ``cut_off``: it ended before a header came."""
+        """Records that an upload had no readable header.
+
+        Args:
+            cut_off: Whether the upload ended before a header arrived.
+        """
         engine = self._driver.engine
         view = self._driver.view()
         if not engine.is_member(silo):

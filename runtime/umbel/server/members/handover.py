@@ -1,7 +1,8 @@
-"""Decides how long the server of a job that has ended waits for its members to store the final model.
+"""Decides how long the server of a finished job waits for its members to store the final model.
 
-It waits for those that are connected, and for those that left less than the job's patience ago, since they may be
-reconnecting. After that and `ASK_SECONDS` it waits only for members that have begun their download. Does no IO.
+The server waits for connected members, and for members that left less than the job's patience ago, since they may be
+reconnecting. After that time plus `ASK_SECONDS`, it waits only for members that have begun their download. This module
+does no IO.
 """
 
 from __future__ import annotations
@@ -28,7 +29,11 @@ def _asking_seconds(patience: float) -> float:
 
 
 class Handover:
-    """The record of which members still have to store the final model. ``patience``: the job's."""
+    """Tracks which members still have to store the final model.
+
+    Attributes:
+        patience: The seconds for which the job waits for a disconnected member.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.patience = 0.0
@@ -55,7 +60,12 @@ class Handover:
             self._gave_up.add(member)
 
     def disconnected(self, member: str, *, told: bool, refused: bool) -> None:
-        """``told``: the session had Finished. ``refused``: the server has sent the member away."""
+        """Records that one of a member's sessions has ended.
+
+        Args:
+            told: Whether the session was sent the Finished message.
+            refused: Whether the server refused the member.
+        """
         self._sessions[member] -= 1
         if self._sessions[member]:
             return
@@ -80,7 +90,11 @@ class Handover:
             self._served.add(member)
 
     def is_waiting(self, is_member: Callable[[str], bool], at_least: int = 0) -> bool:
-        """Whether somebody may still want the outcome. ``at_least``: so many are awaited, even if none is known."""
+        """Returns whether a member may still want the job's outcome.
+
+        Args:
+            at_least: The number of members to wait for, even if no member is known.
+        """
         early = self._is_early()
         if early and len(self._served) < at_least:
             return True

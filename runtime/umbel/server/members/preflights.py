@@ -1,7 +1,7 @@
-"""Follows the silos through ``spec.preflight``, and tells the round engine whom round 1 has to wait for.
+"""Tracks the silos through ``spec.preflight``, and tells the round engine which silos round 1 has to wait for.
 
-A silo's preflight lies between Welcome and Declare. So a client that knows nothing of it simply passes. One that fails
-ends its session, and says why in another one.
+A silo's preflight runs between the Welcome and Declare messages, so a client without preflight support simply passes. A
+client whose preflight fails ends its session, and reports the reason in a new session.
 """
 
 from __future__ import annotations
@@ -34,7 +34,11 @@ class PreflightEngine(Protocol):
 
 
 class Preflights:
-    """The preflights of one job. ``due``: whether the job has them, and its first round is still to open."""
+    """The preflights of one job.
+
+    Attributes:
+        due: Returns whether the job has preflights and its first round has not opened yet.
+    """
 
     def __init__(self, engine: PreflightEngine, feed: Callable[[ev.Event], None]) -> None:
         self.due = engine.preflight_is_due

@@ -14,8 +14,12 @@ from umbel.wire.mailbox import Mailbox
 
 @dataclass(eq=False, slots=True)
 class Channel:
-    """The messages to the client of one session. ``None`` in the queue ends the session. ``model_codec``: how the
-    client gets the model."""
+    """The outgoing messages of one session.
+
+    Attributes:
+        model_codec: The encoding in which the client gets the model.
+        queue: The messages to send. ``None`` ends the session.
+    """
 
     silo: str
     number: int
@@ -46,9 +50,11 @@ class Channel:
 class Sessions:
     """The open sessions of a server.
 
-    Sessions have numbers, since a silo may have two for a moment, and an action of the engine is meant for one of them.
+    Sessions are numbered, because a silo may briefly have two, and an engine action is meant for only one session.
 
-    ``handover``: knows who still needs the final model. ``silos``: learns what may be said about each silo.
+    Attributes:
+        handover: Tracks which members still need the final model.
+        silos: Collects what may be published about each silo.
     """
 
     def __init__(self, silos: SiloTable | None = None) -> None:

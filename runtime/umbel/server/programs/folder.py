@@ -36,7 +36,11 @@ class ProgramFolder:
         self.saved_silos: dict[str, Any] | None = {}
 
     def load(self) -> ProgramProgress:
-        """Raises StateLocked for the folder of another job."""
+        """Returns the saved progress, or empty progress for a new job.
+
+        Raises:
+            StateLocked: The file is damaged, or belongs to another job.
+        """
         if not self._file.exists():
             return ProgramProgress()
         try:
@@ -53,7 +57,11 @@ class ProgramFolder:
         return saved
 
     def save(self, saved: ProgramProgress) -> None:
-        """Raises OSError."""
+        """Writes the progress and the silo table durably.
+
+        Raises:
+            OSError: The file cannot be written.
+        """
         content = {"uid": self._uid, "saved": asdict(saved), "silos": self.silos.state()}
         files.replace(self._file, json.dumps(content).encode(), durable=True)
 

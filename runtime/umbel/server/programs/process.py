@@ -59,7 +59,11 @@ class ProgramProcess:
         }
 
     async def load(self) -> Child:
-        """Raises ProgramUnloadable."""
+        """Starts the child process, and waits until it has imported the program.
+
+        Raises:
+            ProgramUnloadable: The import failed or timed out.
+        """
         child = await Child.start(_start)
         self._child = child
         child.send(self._setup)

@@ -134,7 +134,11 @@ class QuestionDriver:
     def take(
         self, silo: str, epoch: int, number: int, attempt: int, answer: Answer | Refusal, failure: Failure | None = None
     ) -> None:
-        """``failure``: what the silo has said about a refusal that its code has not chosen."""
+        """Passes a silo's answer or refusal to the engine, unless it belongs to another server epoch.
+
+        Args:
+            failure: The silo's description of a refusal that its code did not raise on purpose.
+        """
         if epoch == self.epoch and self.engine.awaits(silo, number, attempt):
             self._note(silo, answer, failure)
         answers = self.engine.take(silo, number, attempt, answer, time.monotonic()) if epoch == self.epoch else None

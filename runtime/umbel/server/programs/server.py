@@ -59,8 +59,14 @@ class ProgramServer:
     """The server of a job with a program."""
 
     def __init__(self, options: Options, job: FederatedJob, epoch: int, listed: FederatedJob | None = None) -> None:
-        """``listed``: the job whose silos the status shows, if it is another one. Raises one of
-        `umbel.server.app.USER_ERRORS`."""
+        """Loads the saved progress and creates the server's components.
+
+        Args:
+            listed: The job whose silos the status shows, if that is not ``job``.
+
+        Raises:
+            Exception: One of `umbel.server.app.USER_ERRORS`.
+        """
         self._new_driver: Callable[..., QuestionDriver] = QuestionDriver
         self._new_session: Callable[..., QuestionSession] = QuestionSession
         self._options = options

@@ -44,7 +44,11 @@ class EncryptedFile:
         self._read_digest = xxhash.xxh3_128()
 
     def append(self, data: bytes | bytearray | memoryview) -> None:
-        """Raises SpoolError, and is erased then."""
+        """Encrypts ``data`` and appends it to the file.
+
+        Raises:
+            SpoolError: The write failed. The file is then erased.
+        """
         assert self._encryptor is not None, "nothing is added to an erased update"
         plain = memoryview(data)
         encrypted = memoryview(bytearray(min(len(data), PIECE_BYTES)))

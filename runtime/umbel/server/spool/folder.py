@@ -17,10 +17,12 @@ from umbel.server.spool.encrypted_file import PIECE_BYTES, EncryptedFile
 
 
 class SpoolFolder:
-    """The folder in the server's state directory that holds the spool. It is emptied first, since a server that was
-    killed may have left a download of the initial model.
+    """The folder in the server's state directory that holds the spool.
 
-    ``failed``: is called, from any thread, with each error by which an update is lost.
+    The folder is emptied first, because a killed server may have left a download of the initial model in it.
+
+    Attributes:
+        failed: Called, from any thread, with each error that loses an update.
     """
 
     def __init__(self, path: Path) -> None:

@@ -29,7 +29,11 @@ class IncomingFile(IncomingUpdate):
         return self.file.length
 
     def add(self, data: bytes | bytearray | memoryview, now: float) -> None:
-        """Raises SpoolError."""
+        """Appends received bytes to the update's file.
+
+        Raises:
+            SpoolError: The write failed. The upload cannot be resumed.
+        """
         try:
             self.file.append(data)
         except BaseException:

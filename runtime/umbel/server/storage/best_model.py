@@ -16,7 +16,7 @@ from umbel.common import files
 
 
 class BestModel:
-    """The stored copy of the best model. ``folder``: is created when the first copy is written."""
+    """The stored copy of the best model. Its folder is created when the first copy is written."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -48,9 +48,10 @@ Digests = dict[str, dict[str, str]]  # by algorithm, and then by file
 
 
 class CheckpointError(UmbelError):
-    """The error that a checkpoint cannot be written or used.
+    """A checkpoint cannot be written or used. The message says what to do.
 
-    ``reason``: one of `WRITE_FAULTS`, or other_job, newer_format or corrupt. The text says what to do.
+    Attributes:
+        reason: One of `WRITE_FAULTS`, or other_job, newer_format or corrupt.
     """
 
     def __init__(self, reason: str, message: str) -> None:
@@ -72,7 +73,8 @@ class CheckpointInfo:
 class LoadedCheckpoint:
     """The content of a checkpoint.
 
-    ``skipped``: names of newer checkpoints that are damaged.
+    Attributes:
+        skipped: The names of newer checkpoints that are damaged.
     """
 
     info: CheckpointInfo
@@ -86,9 +88,11 @@ class LoadedCheckpoint:
 class CheckpointStore:
     """The checkpoints in one state directory.
 
-    ``uid``: the job's UID. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
-    later epoch has written here, this one cannot write any more. ``read_only``: the directory is another server's.
-    ``about``: further metadata for each model's file.
+    Args:
+        uid: The job's UID. Checkpoints of another job are refused.
+        epoch: The server epoch. Once a server with a later epoch has written here, this store can no longer write.
+        read_only: Whether the directory belongs to another server.
+        about: Extra metadata for each model file.
     """
 
     def __init__(
@@ -186,9 +190,12 @@ class CheckpointStore:
         shutil.rmtree(aside, ignore_errors=True)
 
     def _check_fence(self) -> None:
-        """Raises CheckpointError if a server with a later epoch has written here.
+        """Checks that no server with a later epoch has written here.
 
-        This can happen if a network file system has lost the lock.
+        That can happen if a network file system has lost the lock.
+
+        Raises:
+            CheckpointError: The newest checkpoint has a later epoch.
         """
         for path in self._found()[-1:]:
             body = _body_of(path)
@@ -205,11 +212,13 @@ class CheckpointStore:
     # ---- reading
 
     def load(self, *, mapped: bool = False) -> LoadedCheckpoint | None:
-        """Returns the newest checkpoint that is not damaged; None if there is none at all.
+        """Returns the newest checkpoint that is not damaged, or None if there are no checkpoints.
 
-        ``mapped``: its arrays are read-only views of its files, which take no memory.
+        Args:
+            mapped: Return the arrays as read-only views of the files, which take no memory.
 
-        Raises CheckpointError if all are damaged, because a job must not begin again unnoticed.
+        Raises:
+            CheckpointError: All checkpoints are damaged. A job must not start over unnoticed.
         """
         skipped: list[str] = []
         for path in reversed(self._found()):

@@ -53,8 +53,17 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
 def take_over(
     job: FederatedJob, layout: Layout, loaded: LoadedCheckpoint, earlier: Path, store: CheckpointStore
 ) -> None:
-    """``layout``: that of this job's own initial model. The checkpoint is written last, so a server that is killed
-    meanwhile begins again. Raises CheckpointError or OSError."""
+    """Copies the earlier job's history, best model and last checkpoint into this job's state directory.
+
+    The checkpoint is written last, so a server that is killed meanwhile starts the copy again.
+
+    Args:
+        layout: The layout of this job's own initial model.
+
+    Raises:
+        CheckpointError: The earlier job has another model or other columns, or the checkpoint cannot be written.
+        OSError: A file cannot be copied.
+    """
     fault = difference(loaded.layout, layout)
     if fault:
         remedy = "use the same model, or start a new job without it"

@@ -18,13 +18,17 @@ TAIL_BYTES = 64 * 1024
 
 
 class History:
-    """The file of a job's released rounds.
-
-    ``recent``: the records of the last rounds in the state file.
-    """
+    """The file of a job's released rounds."""
 
     def __init__(self, path: Path, recent: Sequence[Mapping[str, Any]] = ()) -> None:
-        """Raises OSError."""
+        """Opens or creates the file, and appends the recent records that it lacks.
+
+        Args:
+            recent: The records of the last rounds in the state file.
+
+        Raises:
+            OSError: The file cannot be read or written.
+        """
         self._path = path
         fresh = not path.exists()
         with path.open("ab"):
@@ -37,7 +41,11 @@ class History:
         self._write()
 
     def append(self, record: Mapping[str, Any]) -> None:
-        """Raises OSError. Then the record is written together with the next one, or at the next start."""
+        """Writes one record at the end of the file.
+
+        Raises:
+            OSError: The write failed. The record is then written with the next record, or at the next start.
+        """
         self._waiting.append(_line(record))
         self._write()
 

@@ -43,10 +43,15 @@ def export(model: Path, uri: str) -> None:
 
 
 def fetch(uri: str, scratch: Path, folders: Iterable[Path] = ()) -> Path:
-    """Returns the local path of a model's file, or of its index with all shards beside it. Raises ModelUriError.
+    """Returns the local path of a model file, or of a shard index with all its shards beside it.
 
-    ``uri``: names one of these, or their folder. A relative path is looked up in ``folders``, and then in the working
-    directory. ``scratch``: an empty folder for a model that has to be downloaded. A local one is not copied.
+    Args:
+        uri: Names a model file, an index, or the folder that contains it.
+        scratch: An empty folder for a model that has to be downloaded. A local model is not copied.
+        folders: A relative path is looked up in these folders, and then in the working directory.
+
+    Raises:
+        ModelUriError: The model cannot be found or read.
     """
     local = _local(uri)
     try:

@@ -14,8 +14,9 @@ IN_A_FOLDER = ("model.safetensors", "model.safetensors.index.json")  # in the or
 class ShardIndex:
     """The index of a sharded checkpoint.
 
-    ``shards``: the names of the tensors in each file, by its path relative to the index. ``metadata``: as in a
-    safetensors file, where every value is a text.
+    Attributes:
+        shards: The tensor names in each file, by the file's path relative to the index.
+        metadata: As in a safetensors file, where every value is a string.
     """
 
     shards: Mapping[str, list[str]]
@@ -27,7 +28,14 @@ def is_index(name: str) -> bool:
 
 
 def entry_of_folder(has: Callable[[str], bool]) -> str:
-    """Returns the name of a folder's model or index. ``has``: whether a file is in it. Raises ValueError."""
+    """Returns the name of the model file or index in a folder.
+
+    Args:
+        has: Returns whether the folder contains a file of the given name.
+
+    Raises:
+        ValueError: The folder has neither a model file nor an index.
+    """
     found = next(filter(has, IN_A_FOLDER), None)
     if found:
         return found
@@ -36,9 +44,13 @@ def entry_of_folder(has: Callable[[str], bool]) -> str:
 
 
 def read_index(path: Path) -> ShardIndex:
-    """Raises OSError, or ValueError with fault and remedy.
+    """Reads and validates a shard index.
 
     A shard's name must stay within the index's folder. The shard itself may be a link, as in Hugging Face's cache.
+
+    Raises:
+        OSError: The file cannot be read.
+        ValueError: The index is invalid. The message says what is wrong and how to fix it.
     """
     try:
         index = json.loads(path.read_bytes())
@@ -61,7 +73,14 @@ def read_index(path: Path) -> ShardIndex:
 
 
 def check_complete(index: ShardIndex, has: Callable[[str], bool]) -> None:
-    """Raises ValueError if a shard is missing. ``has``: whether a file is beside the index."""
+    """Checks that every shard of the index exists.
+
+    Args:
+        has: Returns whether a file of the given name is beside the index.
+
+    Raises:
+        ValueError: A shard is missing.
+    """
     missing = [file for file in index.shards if not has(file)]
     if missing:
         count = f"{len(missing)} of {len(index.shards)}"

@@ -1,7 +1,7 @@
 """Makes sure that only one server uses a state directory.
 
-A file lock keeps out a second server while the first one runs. On a network file system the lock may get lost. Then the
-server epoch tells which of the two started later, and the other one cannot write any more.
+A file lock keeps out a second server while the first server runs. On a network file system the lock may get lost. The
+server epoch then shows which server started later, and the earlier server can no longer write.
 """
 
 from __future__ import annotations
@@ -25,11 +25,17 @@ class StateInUse(StateLocked):
 class StateLock:
     """A lock that is held until `release` or the end of the process.
 
-    ``epoch``: the server epoch, which grows with every start. It is on disk before it is used.
+    Attributes:
+        epoch: The server epoch, which grows with every start. It is written to disk before it is used.
     """
 
     def __init__(self, directory: Path) -> None:
-        """Raises StateLocked, or OSError for a directory that cannot be written."""
+        """Locks the directory and increments the epoch.
+
+        Raises:
+            StateLocked: The lock cannot be taken, or the epoch file is damaged.
+            OSError: The directory cannot be written.
+        """
         directory.mkdir(parents=True, exist_ok=True)
         files.sync(directory.parent)
         self._file = os.open(directory / "lock", os.O_RDWR | os.O_CREAT, 0o600)
@@ -48,7 +54,7 @@ class StateLock:
             raise StateInUse(f"{directory} is in use by another server; stop that one first") from None
 
     def advance(self) -> None:
-        """Raises the epoch for another server in this process, which silos and operator then take for a restart."""
+        """Increments the epoch for a new server in this process, which silos and the operator treat as a restart."""
         self.epoch = _advance(self._epoch_file)
 
     def release(self) -> None:
@@ -56,8 +62,11 @@ class StateLock:
 
 
 def _advance(path: Path) -> int:
-    """Raises StateLocked if the epoch cannot be read. Clients would take a server that starts again at 1 for an old
-    one."""
+    """Increments the epoch in the file, and returns the new epoch.
+
+    Raises:
+        StateLocked: The epoch cannot be read. Clients would mistake a server that starts again at 1 for an old server.
+    """
     text = path.read_text(errors="replace").strip() if path.exists() else "0"
     if not (text.isascii() and text.isdigit()):
         raise StateLocked(f"{path} is damaged; write into it a number above the server's last epoch")

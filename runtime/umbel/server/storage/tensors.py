@@ -48,9 +48,14 @@ def write_arrays(path: Path, arrays: Mapping[str, Array], algorithm: str = "sha2
 
 
 def read_model(path: Path, *, mapped: bool = False) -> tuple[Layout, NDArray[np.uint8]]:
-    """Read a file of `write_model`. ``mapped``: return a read-only view of the file, which takes no memory.
+    """Reads a file that `write_model` wrote.
 
-    Raises OSError, or ValueError or KeyError for another file.
+    Args:
+        mapped: Return a read-only view of the file, which takes no memory.
+
+    Raises:
+        OSError: The file cannot be read.
+        ValueError, KeyError: The file has another format.
     """
     header, start = read_header(path)
     metadata = header.pop("__metadata__")
@@ -68,9 +73,13 @@ def read_model(path: Path, *, mapped: bool = False) -> tuple[Layout, NDArray[np.
 
 
 def read_arrays(path: Path, *, mapped: bool = False) -> dict[str, Array]:
-    """Read a valid safetensors file whose types are in `CODES`. The tensors keep the order of their data.
+    """Reads a valid safetensors file whose types are in `CODES`. The tensors keep the order of their data.
 
-    ``mapped``: see `read_model`. Raises OSError.
+    Args:
+        mapped: See `read_model`.
+
+    Raises:
+        OSError: The file cannot be read.
     """
     return arrays_in(path, "r" if mapped else None)
 

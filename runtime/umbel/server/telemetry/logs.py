@@ -49,7 +49,11 @@ class Log:
         self._stream = stream or sys.stderr
 
     def __call__(self, event: str, **fields: str | int | float) -> None:
-        """Raises ValueError for an event or field that is not in `EVENTS`, or a value of another type."""
+        """Writes one event as a JSON line.
+
+        Raises:
+            ValueError: The event or a field is not in `EVENTS`, or a value has the wrong type.
+        """
         schema = EVENTS.get(event)
         if schema is None or not schema.keys() >= fields.keys():
             raise ValueError(f"not in the log's schema: {event} {sorted(fields)}")

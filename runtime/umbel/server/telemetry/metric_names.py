@@ -42,11 +42,13 @@ SECONDS += tuple(3600 * hours for hours in (2, 3, 4, 6, 8, 12, 24, 48))
 
 @dataclass(frozen=True)
 class DeclaredMetric:
-    """A metric.
+    """The declaration of one Prometheus metric.
 
-    ``labels``: all possible values by name; () stands for the names of the job's metrics. ``buffered``: it changes only
-    when a round is released, or with the traffic that is published between rounds. ``when_known``: it is absent while
-    its value is unknown or withheld; other metrics begin at 0.
+    Attributes:
+        labels: All possible values of each label. () stands for the names of the job's metrics.
+        buffered: Whether the metric changes only when a round is released, or with the traffic that is published
+            between rounds.
+        when_known: Whether the metric is absent while its value is unknown or withheld. Other metrics begin at 0.
     """
 
     kind: Literal["gauge", "counter", "histogram"]

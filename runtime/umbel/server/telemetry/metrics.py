@@ -37,7 +37,8 @@ class LabelError(UmbelError, ValueError):
 class ServerMetrics:
     """The Prometheus metrics of one server.
 
-    ``metric_names``: names of the job's metrics, which are the values of the label ``metric``.
+    Args:
+        metric_names: The names of the job's metrics, which are the values of the label ``metric``.
     """
 
     def __init__(self, namespace: str, job: str, metric_names: Sequence[str]) -> None:
@@ -86,7 +87,11 @@ class ServerMetrics:
     # ---- metrics that may change at any time
 
     def set(self, name: str, value: float | None, **labels: str) -> None:
-        """``value``: None removes the metric. Raises LabelError, also for a buffered metric."""
+        """Sets a metric, or removes it if ``value`` is None.
+
+        Raises:
+            LabelError: The labels do not match the declaration, or the metric is buffered.
+        """
         child = self._unbuffered(name, labels)
         if value is None:
             self._remove(name, **labels)
@@ -94,7 +99,11 @@ class ServerMetrics:
             child.set(value)
 
     def add(self, name: str, value: float, **labels: str) -> None:
-        """Raises LabelError, also for a buffered metric."""
+        """Increases a metric by ``value``.
+
+        Raises:
+            LabelError: The labels do not match the declaration, or the metric is buffered.
+        """
         self._unbuffered(name, labels).inc(value)
 
     def _unbuffered(self, name: str, labels: Mapping[str, str]) -> Any:
@@ -109,7 +118,11 @@ class ServerMetrics:
     # ---- buffered metrics
 
     def publish_round(self, record: RoundRecord, residences: Sequence[float]) -> None:
-        """Publish all numbers of a released round. ``residences``: as in `Traffic`."""
+        """Publishes all numbers of a released round.
+
+        Args:
+            residences: See `Traffic`.
+        """
         if record.counts is not None:
             self._publish_counts(record.counts)
             self._child("fl_rounds_total", outcome=record.outcome.lower()).inc()

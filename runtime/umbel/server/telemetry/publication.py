@@ -1,7 +1,7 @@
-"""Everything that can be seen of the job: ``/status``, ``/metrics``, ``history.jsonl`` and traces.
+"""Publishes the job's state in ``/status``, ``/metrics``, ``history.jsonl`` and traces.
 
-A round becomes visible in one step, when it is released. All of these, and the state file, are made from one record of
-the released rounds, so that they agree. Only the `SiloTable` is about single silos, and it is not in the metrics.
+A round becomes visible in one step, when it is released. These outputs and the state file are all made from one record
+of the released rounds, so that they agree. Only the `SiloTable` describes single silos, and it is not in the metrics.
 Results by silo are only in ``history.jsonl``, ``initial.jsonl`` and the state file.
 """
 
@@ -62,10 +62,12 @@ class OpenStep:
 class Publication:
     """The published state of a job.
 
-    ``saved``: the released rounds in the state of an earlier process; {} for a new job.
+    Args:
+        saved: The released rounds that an earlier process saved, or {} for a new job.
 
-    ``output_uri``: where the final model is copied to; empty if no copy is wanted. ``ended_was_read``: is set once a
-    caller of ``/status`` has read that the job has ended.
+    Attributes:
+        output_uri: Where the final model is copied to. Empty if no copy is wanted.
+        ended_was_read: Set once a caller of ``/status`` has read that the job has ended.
     """
 
     def __init__(
@@ -129,7 +131,12 @@ class Publication:
         return self._shown.best
 
     def note_best(self, record: RoundRecord, path: Path, value: Mapping[str, Any]) -> None:
-        """Note that this round's model is the best so far. ``path``: its copy. ``value``: the metric and its value."""
+        """Records that this round's model is the best so far.
+
+        Args:
+            path: The stored copy of the model.
+            value: The metric and its value.
+        """
         record.best = {**self._model, "path": str(path), **value}
 
     def output_written(self) -> None:
@@ -257,8 +264,9 @@ class Publication:
     def exposition(self, view: View, silos_expire: float | None = None, server_expires: float | None = None) -> bytes:
         """Returns the text of ``/metrics``.
 
-        ``silos_expire``: the time when the first certificate of a connected silo expires. ``server_expires``: the same
-        for the server's certificate. Both are Unix times, or None if they are not known.
+        Args:
+            silos_expire: The Unix time at which the first certificate of a connected silo expires, or None if unknown.
+            server_expires: The Unix time at which the server's certificate expires, or None if unknown.
         """
         view = self._public_view(view)
         self._metrics.set("fl_silo_certificate_earliest_expiry_timestamp_seconds", silos_expire)

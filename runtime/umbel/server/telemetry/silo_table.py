@@ -1,9 +1,12 @@
-"""What the server may say about each listed silo: whether it is connected, whether it keeps failing, and at the end
-whether it was in all, some or none of the committed rounds.
+"""The published status of each listed silo.
 
-It is the one exception to the rule that nothing published is about a single silo. So it keeps no number of a round, and
-shows as little change as it can. One failure is not shown, and neither is the next success. A failure of tasks appears
-only when a round is released. Who has missed a round, or has failed at all, is told once, when the job has ended.
+The status says whether the silo is connected, whether it keeps failing, and at the end whether it took part in all,
+some or none of the committed rounds.
+
+This is the only exception to the rule that nothing published is about a single silo. So the table keeps no round
+numbers, and changes as rarely as possible. A single failure is not shown, and neither is the next success. Task
+failures appear only when a round is released. Which silos missed a round, or ever failed, is published once, when the
+job has ended.
 """
 
 from __future__ import annotations
@@ -67,9 +70,10 @@ class Streak:
 
 
 class SiloTable:
-    """The rows of a job's listed silos. Without a job, or for a pool, it keeps and says nothing.
+    """The rows of a job's listed silos. Without a job, or for a pool, the table stays empty.
 
-    ``saved``: what `state` has returned in an earlier process; {} for a new job, and None if that is lost.
+    Args:
+        saved: What `state` returned in an earlier process: {} for a new job, and None if that state is lost.
     """
 
     def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
@@ -228,7 +232,13 @@ class SiloTable:
     # ---- the file of the final rows
 
     def restore_final(self, folder: Path, *, ended: bool) -> None:
-        """``ended``: the job had ended before this process started. A local run can be extended after its end."""
+        """Loads the final rows of a job that has ended, or else deletes their file.
+
+        The file may be out of date, because a local run can be extended after its end.
+
+        Args:
+            ended: Whether the job had ended before this process started.
+        """
         if ended:
             self._final = silo_rows.read_file(folder / silo_rows.FILE) or None
         else:

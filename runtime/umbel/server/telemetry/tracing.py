@@ -50,9 +50,11 @@ class NoTraces:
 
 
 class RoundTraces:
-    """The `Traces` that are sent by OpenTelemetry.
+    """The `Traces` implementation that exports through OpenTelemetry.
 
-    ``provider``: OpenTelemetry's TracerProvider. ``job``: attributes of every trace.
+    Args:
+        provider: OpenTelemetry's TracerProvider.
+        job: The attributes of every trace.
     """
 
     def __init__(self, provider: Any, job: Mapping[str, str]) -> None:
@@ -100,7 +102,14 @@ def _durations(record: RoundRecord) -> Iterator[tuple[str, float]]:
 
 
 def traces(namespace: str, job: str, version: str, log: Callable[[str], None]) -> Traces:
-    """Make traces as the environment says. ``log``: gets an event if there will be none. Raises TracingMissing."""
+    """Creates the trace exporter that the environment variables ask for.
+
+    Args:
+        log: Called with an event name if traces are skipped because OpenTelemetry is not installed.
+
+    Raises:
+        TracingMissing: Traces are required, but OpenTelemetry is not installed.
+    """
     if not any(os.environ.get(name) for name in ENDPOINTS):
         return NoTraces()
     try:

@@ -13,12 +13,16 @@ from dataclasses import dataclass, field, replace
 class Traffic:
     """The counts of bytes and calls that are not published yet.
 
-    ``up``, ``down``: bytes of updates and models. ``requests``: calls by method and code. ``joins``: sessions by
-    outcome. ``refused``: updates that did not count in any round, by reason. ``residences``: for each update the
-    seconds from its first byte until it was in the sum. ``saved``: bytes that encoding has saved in these updates.
-
-    ``compressed``: bytes that zstd has saved in these updates. That depends on their values, so ``up`` and ``saved``
-    count them as sent until `count_compression` is called.
+    Attributes:
+        up: The bytes of updates.
+        down: The bytes of models.
+        requests: The number of calls, by method and status code.
+        joins: The number of sessions, by outcome.
+        refused: The number of updates that did not count in any round, by reason.
+        residences: For each update, the seconds from its first byte until it was added to the sum.
+        saved: The bytes that encoding has saved in these updates.
+        compressed: The bytes that zstd has saved in these updates. This number depends on the updates' values, so
+            ``up`` and ``saved`` count these bytes as sent until `count_compression` is called.
     """
 
     up: int = 0

@@ -34,10 +34,12 @@ Token = tuple[int, int, int]  # server epoch, round, attempt
 
 
 class Upload:
-    """One call that sends an update, or the rest of one.
+    """One call that sends an update, or the rest of an update.
 
-    ``length``: the size of the whole update, as it is sent. ``offset``: where this call's bytes begin in it.
-    ``decided``: the engine has got the update, so that the upload cannot be ended any more.
+    Attributes:
+        length: The size of the whole update, as it is sent.
+        offset: The position in the update at which this call's bytes begin.
+        decided: Whether the engine has received the update, so that the upload can no longer be ended.
     """
 
     def __init__(self, silo: str, token: Token, length: int, offset: int = 0) -> None:
@@ -61,9 +63,12 @@ class Upload:
 class IncomingUpdate:
     """The part of a silo's update that has arrived, in its buffer.
 
-    ``start``: where it begins there. An encoded update is at the end, so that it can be decoded in place. ``since``:
-    when it got the buffer. ``last_byte``: when its last bytes arrived. ``upload``: the one that adds to it now; None if
-    it broke off. ``closed``: nothing is added any more, because the update is complete or not wanted.
+    Attributes:
+        start: The update's offset in the buffer. An encoded update is at the end, so that it can be decoded in place.
+        since: When the update got the buffer.
+        last_byte: When the latest bytes arrived.
+        upload: The upload that is adding bytes now, or None if it was interrupted.
+        closed: Whether no more bytes are accepted, because the update is complete or not wanted.
     """
 
     token: Token
@@ -78,7 +83,7 @@ class IncomingUpdate:
     closed: bool = False
 
     def add(self, data: bytes | bytearray | memoryview, now: float) -> None:
-        """``data``: must fit into the rest of the buffer."""
+        """Appends received bytes, which must fit into the rest of the buffer."""
         begin = self.start + self.received
         self.buffer.data[begin : begin + len(data)] = data
         self.digest.update(data)
@@ -113,8 +118,15 @@ class NothingHeld(UmbelError):
 
 
 class Uploads:
-    """The uploads of the open round. ``seconds_left``: returns the time until the round's deadline. ``forgets``: the
-    members are devices, about which nothing is kept after a round. ``memory``: the job's setting, in bytes."""
+    """The uploads of the open round.
+
+    Args:
+        forgets: Whether the members are devices, about which nothing is kept after a round.
+        memory: The job's setting for upload memory, in bytes.
+
+    Attributes:
+        seconds_left: Returns the time until the round's deadline.
+    """
 
     def __init__(
         self,
@@ -256,8 +268,11 @@ class Uploads:
         self._finished.append(self._seconds[silo])
 
     def close_round(self, awaited: Collection[str] = ()) -> None:
-        """End uploads and drop what has arrived, because the round does not need it any more. ``awaited``: silos whose
-        updates count in the next round."""
+        """Ends the uploads and drops the received bytes, which the round no longer needs.
+
+        Args:
+            awaited: The silos whose uploads continue, because their updates count in the next round.
+        """
         for silo, upload in list(self._running.items()):
             if silo not in awaited:
                 upload.end(ROUND_CLOSED)

@@ -29,8 +29,12 @@ MARGIN = 1.25  # a waiting upload may take this much longer than expected
 class RunningUpload:
     """An upload that has a buffer.
 
-    ``received``, ``length``: bytes. ``elapsed``: time since it got the buffer. ``left``: time until the deadline.
-    ``silent``: time since its last byte.
+    Attributes:
+        received: The bytes that have arrived.
+        length: The total bytes.
+        elapsed: The time since the upload got the buffer.
+        left: The time until the deadline.
+        silent: The time since the latest byte arrived.
     """
 
     received: int
@@ -74,10 +78,11 @@ class RunningUpload:
 def upload_to_end(
     running: Sequence[RunningUpload], waiting: Sequence[float | None], finished: Iterable[float]
 ) -> int | None:
-    """Returns the index of the running upload that has to free its buffer now; None if all may go on.
+    """Returns the index of the running upload that has to free its buffer now, or None if all may continue.
 
-    ``waiting``: for each waiting upload, in their order, the time that it needs; None if that is not known yet.
-    ``finished``: the times that the finished uploads of this round took.
+    Args:
+        waiting: The time that each waiting upload needs, in queue order. None if the time is not known yet.
+        finished: The times that the finished uploads of this round took.
     """
     if not waiting or not running:
         return None

@@ -1,7 +1,7 @@
 """Shares the memory for incoming updates among the uploads, in the order of their arrival.
 
-A whole buffer has the size of a decoded update, and is used again and again. If there is not one for every member, an
-encoded update is received into a small buffer of its own length, and needs a whole one only to be decoded. Small
+A whole buffer has the size of a decoded update, and is reused. If there are fewer whole buffers than members, an
+encoded update is received into a small buffer of its own length, and needs a whole buffer only to be decoded. Small
 buffers always leave room for one whole buffer, so that they cannot block each other.
 """
 
@@ -42,7 +42,11 @@ class WaitingUpload:
 
 
 class UploadMemory:
-    """The buffers for incoming updates. ``wanted``: the bytes that the job asks for; None for the default."""
+    """The buffers for incoming updates.
+
+    Args:
+        wanted: The bytes that the job asks for, or None for the default.
+    """
 
     def __init__(self, layout: Layout, members: int, wanted: int | None) -> None:
         self.whole = layout.nbytes
@@ -75,7 +79,7 @@ class UploadMemory:
             raise
 
     def release(self, buffer: Buffer) -> None:
-        """``buffer``: has been overwritten."""
+        """Takes back a buffer for reuse. The caller must have overwritten its content."""
         self._used -= len(buffer)
         if len(buffer) == self.whole:
             self._free.append(buffer)

@@ -246,7 +246,9 @@ async def _upload_frames(
 ) -> AsyncIterator[bytes]:
     """Yields the frames of an upload. The digest covers all data, including what the server already has.
 
-    ``first``, ``longest``: the length of the first data frame, and the limit for all others.
+    Args:
+        first: The length of the first data frame.
+        longest: The maximum length of every other data frame.
     """
     yield pb.UpdateFrame(header=header).SerializeToString()
     digest = xxhash.xxh3_128()

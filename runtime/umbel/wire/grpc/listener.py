@@ -62,7 +62,11 @@ class GrpcListener:
         self._server.add_generic_rpc_handlers((self._handlers(),))
 
     async def start(self, url: str, credentials: Credentials) -> None:
-        """Raises OSError if the address cannot be bound."""
+        """Starts serving on ``url``, and sets ``address`` to the bound address.
+
+        Raises:
+            OSError: The address cannot be bound.
+        """
         host, wanted = address.parse(url, 0)
         host = host or "127.0.0.1"
         port = self._bind(address.join(host, wanted), credentials)

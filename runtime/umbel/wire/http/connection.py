@@ -129,7 +129,13 @@ class HttpConnection:
         return HttpSession(self)
 
     async def _while_open(self, exchange: Awaitable[Result]) -> Result:
-        """Raises TransportError at `close`. aiohttp would leave the reader of a response waiting forever."""
+        """Awaits ``exchange``, but stops waiting when the connection is closed.
+
+        aiohttp itself would leave the reader of a response waiting forever.
+
+        Raises:
+            TransportError: `close` was called, or the exchange failed.
+        """
         task = asyncio.ensure_future(exchange)
         either: list[asyncio.Future[Any]] = [task, self._closed]
         try:

@@ -76,8 +76,10 @@ class AnyVersion(asyncio.Protocol):
 class Http2(asyncio.Protocol):
     """One HTTP/2 connection at the server.
 
-    ``most_seconds``: after that the client is told to use another one for new requests. ``idle_seconds``: it is closed
-    after so long in which no request is handled and no answer moves.
+    Args:
+        most_seconds: After this time, the client is told to use another connection for new requests.
+        idle_seconds: The connection is closed after this long without a request being handled or a response making
+            progress.
     """
 
     def __init__(self, make_handler: MakeHandler, most_seconds: float, idle_seconds: float) -> None:
@@ -252,10 +254,12 @@ class Http2(asyncio.Protocol):
 
 
 class Stream(asyncio.Transport):
-    """One request. Its handler takes this for a connection of HTTP/1.1 that ends with the answer.
+    """One HTTP/2 request, which its handler sees as an HTTP/1.1 connection that ends with the response.
 
-    ``waiting``: the part of the answer that is not sent yet. ``received``: the whole request has arrived. ``complete``:
-    the answer is sent.
+    Attributes:
+        waiting: The part of the response that is not sent yet.
+        received: Whether the whole request has arrived.
+        complete: Whether the whole response is sent.
     """
 
     def __init__(self, connection: Http2, number: int, handler: web.RequestHandler) -> None:
@@ -288,7 +292,11 @@ class Stream(asyncio.Transport):
         self._handler.data_received("\r\n".join(lines).encode("latin-1"))
 
     def receive(self, data: bytes, counted: int) -> None:
-        """``counted``: bytes of the client's window that the data have used."""
+        """Passes a part of the request body to the handler.
+
+        Args:
+            counted: How many bytes of the client's flow-control window the data have used.
+        """
         self._handler.data_received(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked and data else data)
         if self._stopped:
             self.unread += counted

@@ -114,7 +114,11 @@ class ServerSession:
         return request
 
     def _end_waiting(self, request: asyncio.Future[None], patience: float) -> None:
-        """``patience``: seconds until the client counts as gone if it does not ask again."""
+        """Removes a pending request, and starts waiting for the client's next request.
+
+        Args:
+            patience: The seconds until the client counts as gone if it sends no further request.
+        """
         self._requests.remove(request)
         self.expect_request(patience)
 

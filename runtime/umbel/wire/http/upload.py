@@ -87,8 +87,14 @@ class Incoming:
         return taken
 
     async def contents(self, announced: pb.UpdateHeader | None = None) -> AsyncIterator[Bytes | pb.Commit]:
-        """Yields the data, and then the commit if the body is complete. Raises FrameError if it is too short for a
-        digest. ``announced``: the header has not been read yet, and has to be this one."""
+        """Yields the data, and then the commit if the body is complete.
+
+        Args:
+            announced: If given, the header has not been read yet, and must equal this header.
+
+        Raises:
+            FrameError: The body is too short for a digest, or its header is not the announced header.
+        """
         if announced is not None:
             try:
                 header = await self.header()
