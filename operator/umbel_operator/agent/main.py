@@ -51,7 +51,7 @@ async def serve(
         if address is not None:
             lateness = _watch_lateness(site, opened, endpoint.metrics)
             stack.push_async_callback((await _listen(endpoint, address)).cleanup)
-        await until_stopped(_take_part(site, options, opened, audit, endpoint, lateness))
+        await until_stopped(_take_part(site, options, opened, audit=audit, endpoint=endpoint, lateness=lateness))
 
 
 def _watch_lateness(site: SiteFile, opened: OpenBackend, metrics: AgentMetrics) -> LatenessWatch:
@@ -109,7 +109,15 @@ async def _take_part(
             holder = f"{socket.gethostname()}-{os.getpid()}"
             identity = AgentIdentity(credentials.read().namespace, holder, version("umbel-operator"))
             approvals = ApprovalQueue(storage.approvals if site.policy.approval == "Manual" else None, audit, record)
-            context = AgentContext(api, opened.backend, site, approvals, endpoint.metrics, storage.privacy, record)
+            context = AgentContext(
+                hub=api,
+                backend=opened.backend,
+                site=site,
+                approvals=approvals,
+                metrics=endpoint.metrics,
+                privacy=storage.privacy,
+                record=record,
+            )
             agent = Agent(context, identity, tokens, lateness)
             endpoint.agent = agent
             try:

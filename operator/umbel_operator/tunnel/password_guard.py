@@ -103,17 +103,17 @@ class PasswordGuard:
         Raises:
             PasswordRefused: If the password was refused too recently.
         """
-        own = self._refused_at.get(password, 0.0)
-        if refused_passwords.is_recent(own):
-            raise PasswordRefused(own)
+        own_refusal = self._refused_at.get(password, 0.0)
+        if refused_passwords.is_recent(own_refusal):
+            raise PasswordRefused(own_refusal)
         if self._of_agent and not self._probes and await self._notes.read(IN_USE) != password:
             await self._notes.write(IN_USE, password)
-        shared = await _noted_time(self._notes, password)
-        if refused_passwords.is_recent(shared):
-            raise PasswordRefused(shared)
-        if shared:  # the pause has ended for all processes at once, and the others should not try too
+        shared_refusal = await _noted_time(self._notes, password)
+        if refused_passwords.is_recent(shared_refusal):
+            raise PasswordRefused(shared_refusal)
+        if shared_refusal:  # the pause has ended for all processes at once, and the others should not try too
             await self._notes.write(password, str(int(time.time())))
-        return shared
+        return shared_refusal
 
     async def _remember(self, password: str, at: float) -> None:
         self._refused_at[password] = at

@@ -116,10 +116,10 @@ def _test_results(terms: JobTerms, who_sees: str) -> Iterator[Statement]:
 
 
 def _by_silo(terms: JobTerms) -> Statement:
-    own = "estimates" if terms.program else "metrics"
+    disclosed = "estimates" if terms.program else "metrics"
     words = (
         f"As an exception to the minimum number of silos, whoever can read the job's results sees this silo's own "
-        f"{own} under its name, if they come from at least {terms.min_examples} rows."
+        f"{disclosed} under its name, if they come from at least {terms.min_examples} rows."
     )
     if terms.secure_aggregation:
         words += " These values are not masked: the hub's server sees them, and the sums and counts behind them."
@@ -261,9 +261,9 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
 def _weights(terms: JobTerms, weights: Mapping[str, int], silo: str) -> Statement:
     """Describes how much of a weighted sum can be this silo's. Its share is largest in the smallest sum that the terms
     allow, together with the silos of the lowest weights."""
-    own = weights.get(silo, 0)
+    own_weight = weights.get(silo, 0)
     others = sorted(weights.get(name, 0) for name in terms.silos if name != silo)[: terms.threshold - 1]
-    share = math.ceil(100 * own / max(1, own + sum(others)))
+    share = math.ceil(100 * own_weight / max(1, own_weight + sum(others)))
     words = (
         f"The job gives each silo a weight. This silo's update can have up to {share} % of the weight in a sum. The "
         "closer that is to 100 %, the less the masks hide."

@@ -56,23 +56,30 @@ async def rule_on(
         decision = within_time_limit(version, decide(version, site, answers), site.policy, first_started, now)
         return Ruling(version, decision, answers.get(version.name))
 
-    asked = await rule_on_version(client)
-    if asked.decision.reason not in REFUSALS or record is None:
-        return asked, asked
+    requested = await rule_on_version(client)
+    if requested.decision.reason not in REFUSALS or record is None:
+        return requested, requested
     await record.saved()  # which also reads the record, the first time
     deadline = _last_allowed_deadline(client, record)
     if deadline is None or deadline >= client.deadline:
-        return asked, asked
+        return requested, requested
     # The record only says where to look. The policy and the answers decide anew, so any other change is refused.
     earlier = await rule_on_version(replace(client, deadline=deadline))
     allowed = earlier.decision
     seconds_left = deadline - (now - first_started if first_started is not None else 0.0)
     seconds_left += _suspended_seconds(client, record, now)
     if not allowed.allowed or seconds_left <= 0:
-        return asked, asked
+        return requested, requested
     again = min(seconds_left, allowed.again or seconds_left)
-    limited = EarlierDeadline(allowed.reason, allowed.detail, again, allowed.pinned, deadline, asked.decision.reason)
-    return asked, replace(earlier, decision=limited)
+    limited = EarlierDeadline(
+        reason=allowed.reason,
+        detail=allowed.detail,
+        again=again,
+        pinned=allowed.pinned,
+        deadline=deadline,
+        refusal=requested.decision.reason,
+    )
+    return requested, replace(earlier, decision=limited)
 
 
 def note_suspension(client: FederatedClient, record: AuditRecord) -> None:

@@ -22,16 +22,16 @@ def spending(request: ApprovalRequest, site: SiteFile, grants: Grants) -> str:
     budget = dataset.budget
     if budget is None:
         return ""
-    own = f"The job's own epsilon is {noise.epsilon:g}, at delta {noise.delta:g}."
+    opening = f"The job's own epsilon is {noise.epsilon:g}, at delta {noise.delta:g}."
     ledger = grants.ledgers.get(ledger_name(request.dataset, budget))
     if ledger is None:
-        return f"{own} It cannot start, because {request.dataset} has no open ledger."
+        return f"{opening} It cannot start, because {request.dataset} has no open ledger."
     now = rounded_up(ledger.epsilon(budget.delta))
     limit = f"of {budget.epsilon:g}, at delta {budget.delta:g}"
     if job_key(request.name, request.uid) in grants.states:
-        return f"{own} It has started before, and the ledger of {request.dataset} stands at {now} {limit}."
+        return f"{opening} It has started before, and the ledger of {request.dataset} stands at {now} {limit}."
     cost = ledger.cost_of(noise, budget)
     then = rounded_up(ledger.epsilon(budget.delta, cost))
     if not ledger.has_room(budget, cost):
-        return f"{own} It cannot start: it would take the ledger of {request.dataset} from {now} to {then} {limit}."
-    return f"{own} It takes the ledger of {request.dataset} from {now} to {then} {limit}."
+        return f"{opening} It cannot start: it would take the ledger of {request.dataset} from {now} to {then} {limit}."
+    return f"{opening} It takes the ledger of {request.dataset} from {now} to {then} {limit}."

@@ -140,5 +140,10 @@ def decide(stored: HubMembership | None, bundle: Bundle | None, silo: str | None
             )
         return stored  # the answer was lost, and the hub knows the key
     return HubMembership(
-        bundle.silo, bundle.url, bundle.trust_domain, bundle.authorities, new_key().decode(), token_hash
+        silo=bundle.silo,
+        url=bundle.url,
+        trust_domain=bundle.trust_domain,
+        authorities=bundle.authorities,
+        key=new_key().decode(),
+        token_hash=token_hash,
     )

@@ -91,7 +91,7 @@ def reconcile(
         if key is None:
             managed.make_key(draft)
             return ClientPlan(tuple(draft.actions), None, draft.again)
-        fault = _install_certificate(client, key, managed, privacy, clocks.now, draft)
+        fault = _install_certificate(client, key, managed, privacy=privacy, now=clocks.now, draft=draft)
         can_start = fault is None and client.desired == "Running" and client.server
         # The grant of a job with terms is bound to one state, so the state has to exist before the first start.
         if client.terms and not managed.state_id and can_start:
@@ -102,7 +102,7 @@ def reconcile(
     lacks_grant = client.terms and not privacy
     if lacks_grant or not has_place:
         stage = replace(stage, runs=False)
-    diagnosis = _start_or_stop(client, managed, fault, stage, clocks, draft)
+    diagnosis = _start_or_stop(client, managed, fault=fault, stage=stage, clocks=clocks, draft=draft)
     ready = diagnosis.ready
     failure = _failure_to_report(client, diagnosis, clocks.now, draft)
     if not has_place:
@@ -111,11 +111,16 @@ def reconcile(
     reason = EARLIER_DEADLINE if isinstance(decision, EarlierDeadline) else decision.reason
     status = _status_if_changed(
         client,
-        (Condition(ACCEPTED, "True", reason, decision.message), ready, stage.finished, *_peer_conditions(decision)),
-        request,
-        stage.final_round,
-        clocks.now,
-        failure,
+        conditions=(
+            Condition(ACCEPTED, "True", reason, decision.message),
+            ready,
+            stage.finished,
+            *_peer_conditions(decision),
+        ),
+        request=request,
+        final_round=stage.final_round,
+        now=clocks.now,
+        failure=failure,
     )
     return ClientPlan(tuple(draft.actions), status, draft.again)
 
@@ -148,7 +153,12 @@ def plan_error_report(client: FederatedClient, condition: Condition, now: float)
     request = client.status.get("certificateRequest") or ""
     return ClientPlan(
         status=_status_if_changed(
-            client, (*unchanged, condition), request, final_round, now, _last_reported_failure(client)
+            client,
+            conditions=(*unchanged, condition),
+            request=request,
+            final_round=final_round,
+            now=now,
+            failure=_last_reported_failure(client),
         )
     )
 
@@ -199,7 +209,14 @@ def _install_certificate(
     draft.recheck_in(_seconds_until(identity.renew_at(client.certificate), now))
     if not client.certificate:
         return ""
-    fault = identity.fault(key, client.certificate, client.authorities, client.trust_domain, client.silo, now)
+    fault = identity.fault(
+        key,
+        certificate=client.certificate,
+        authorities=client.authorities,
+        trust_domain=client.trust_domain,
+        silo=client.silo,
+        now=now,
+    )
     if fault is None:
         managed.install(draft, privacy)
     return fault

@@ -255,14 +255,14 @@ class Agent:
         context = self._context
         while True:
             lease = heartbeat.lease(
-                identity.namespace,
-                identity.holder,
-                identity.version,
-                context.backend.name,
-                context.site.datasets,
-                time.time(),
-                lease_version,
-                context.site.policy.max_clients,
+                namespace=identity.namespace,
+                holder=identity.holder,
+                version=identity.version,
+                backend=context.backend.name,
+                datasets=context.site.datasets,
+                now=time.time(),
+                seen=lease_version,
+                max_clients=context.site.policy.max_clients,
             )
             try:
                 stored = await context.hub.apply(lease, manager=AGENT_MANAGER)

@@ -37,12 +37,12 @@ class Decider:
 
     async def decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Decision, str]:
         """Returns the decision, and the text of the client's `PrivacyFile` or "". Raises BackendError."""
-        asked, ruling, privacy = await self._decide(client, managed, now)
-        waits = asked.decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
+        requested, ruling, privacy = await self._decide(client, managed, now)
+        waits = requested.decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
         # A job that waits for approval may be covered by an approved series. If so, it is decided anew.
         if waits and await counting.take_place(request_of(client), self.approvals, self.site, self.record):
-            asked, ruling, privacy = await self._decide(client, managed, now)
-        self.approvals.decided(client, asked.decision, asked.answer)
+            requested, ruling, privacy = await self._decide(client, managed, now)
+        self.approvals.decided(client, requested.decision, requested.answer)
         record = self.record
         if record is not None:
             await _note_ends(client, managed, record)
@@ -59,15 +59,19 @@ class Decider:
         that is in force. Returns both, and the text of the client's `PrivacyFile`."""
         site = self.site
         record = self.record
-        asked, ruling = await rule_on(client, site, self.approvals, record, managed.first_started, now)
+        requested, ruling = await rule_on(
+            client, site, queue=self.approvals, record=record, first_started=managed.first_started, now=now
+        )
         if record is not None and _is_about_to_start(client, ruling.decision, managed) and not await record.saved():
-            self.approvals.decided(client, asked.decision, asked.answer)
+            self.approvals.decided(client, requested.decision, requested.answer)
             raise unusable()
-        decision, privacy = await grant(self.privacy, client, site, ruling.decision, managed, record)
+        decision, privacy = await grant(
+            self.privacy, client, site, decision=ruling.decision, managed=managed, record=record
+        )
         granted = replace(ruling, decision=decision)
-        if asked is ruling:
-            asked = granted
-        return asked, granted, privacy
+        if requested is ruling:
+            requested = granted
+        return requested, granted, privacy
 
 
 def _is_about_to_start(client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:

@@ -45,7 +45,14 @@ async def _stop_if_refused(context: AgentContext, request: ApprovalRequest) -> N
     site = context.site
     client = client_of(request, site.silo)
     managed = await context.backend.observe(request.name, client, site)
-    _, ruling = await rule_on(client, site, context.approvals, context.record, managed.first_started, time.time())
+    _, ruling = await rule_on(
+        client,
+        site,
+        queue=context.approvals,
+        record=context.record,
+        first_started=managed.first_started,
+        now=time.time(),
+    )
     decision = ruling.decision
     if decision.allowed:
         return

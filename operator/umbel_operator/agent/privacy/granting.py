@@ -208,5 +208,13 @@ async def _make_privacy_file(store: PrivacyStore, claim: PrivacyClaim, grants: G
     settings = {} if table is None else table.for_client(terms.analysis, terms.preparation)
     order = None if ledger is None else claim.order(ledger)
     declared_loss = claim.site.policy.privacy.declared_loss
-    approved = PrivacyFile(terms, peers, endorsement, order, settings, declared_loss, claim.is_put_off(grants))
+    approved = PrivacyFile(
+        terms=terms,
+        peers=peers,
+        endorsement=endorsement,
+        ledger_order=order,
+        table=settings,
+        declared_loss=declared_loss,
+        undebited=claim.is_put_off(grants),
+    )
     return approved.with_trials(await find_fitting(store, client, terms)).text

@@ -22,7 +22,7 @@ async def find_volumes(
     api, namespace = storage.api, storage.namespace
     selector = f"{names.SILO}={storage.site.silo},{CLIENT},{names.JOB},{names.JOB_NAMESPACE},{names.JOB_UID}"
     pods = await api.list(kube.POD, namespace)
-    found = []
+    candidates = []
     for claim in await api.list(kube.PVC, namespace, selector=selector):
         meta = claim["metadata"]
         labels = meta["labels"]
@@ -40,7 +40,7 @@ async def find_volumes(
             keep_reason = "it is from another hub, which was not asked"
         elif not keep_reason and any(volume_reader.mounts(pod, meta["name"]) for pod in pods):
             keep_reason = "a pod has mounted it"
-        found.append(
+        candidates.append(
             Leftover(
                 name=describe_state(owner),
                 size=quantity.claim_bytes(claim),
@@ -50,4 +50,4 @@ async def find_volumes(
                 remove=partial(api.delete, kube.PVC, meta["name"], namespace, uid=meta["uid"]),
             )
         )
-    return found
+    return candidates

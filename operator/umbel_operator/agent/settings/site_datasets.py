@@ -100,9 +100,13 @@ class ExtraVolume(Part):
         if self.path is not None and self.sub_path is not None:
             raise wrong("has path and subPath", "write the whole path in path")
         mount = PurePosixPath(self.mount_path)
-        for own in (TLS, STATE, DATA, TMP, SHARED):
-            if PurePosixPath(own).is_relative_to(mount) or (own not in (TMP, SHARED) and mount.is_relative_to(own)):
-                raise wrong(f"has mountPath {mount}, which overlaps Umbel's {own}", "choose another one, like /models")
+        for reserved in (TLS, STATE, DATA, TMP, SHARED):
+            if PurePosixPath(reserved).is_relative_to(mount) or (
+                reserved not in (TMP, SHARED) and mount.is_relative_to(reserved)
+            ):
+                raise wrong(
+                    f"has mountPath {mount}, which overlaps Umbel's {reserved}", "choose another one, like /models"
+                )
         return self
 
 

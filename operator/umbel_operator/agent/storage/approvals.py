@@ -241,8 +241,11 @@ class ConfigMapStore:
 
     async def _data(self) -> dict[str, dict[str, str]]:
         """Returns the data of each document's ConfigMap."""
-        found = await _list_data(self._api, self._namespace, self._silo)
-        return {name: found.get(self._name(name), found.get(self._legacy_name(name), {})) for name in DOCUMENTS}
+        data_by_name = await _list_data(self._api, self._namespace, self._silo)
+        return {
+            name: data_by_name.get(self._name(name), data_by_name.get(self._legacy_name(name), {}))
+            for name in DOCUMENTS
+        }
 
     async def write_requests(self, text: str, receipts: str = "", approved_images: str = "") -> None:
         config_map = self._config_map(REQUESTS, text, {RECEIPTS: receipts, APPROVED_IMAGES: approved_images})
@@ -283,10 +286,10 @@ class ConfigMapStore:
     async def delete(self, unrecorded: str = "") -> None:
         """Deletes the agent's ConfigMaps, and those of earlier releases if no other agent may still read them."""
         existing = set(await _list_data(self._api, self._namespace, self._silo))
-        own = {self._name(name) for name in DOCUMENTS}
+        own_names = {self._name(name) for name in DOCUMENTS}
         legacy = {self._legacy_name(name) for name in DOCUMENTS}
-        is_last_agent = existing <= own | legacy
-        removable = existing if is_last_agent else existing & own
+        is_last_agent = existing <= own_names | legacy
+        removable = existing if is_last_agent else existing & own_names
         for name in removable:
             await self._api.delete(kube.CONFIG_MAP, name, self._namespace)
         if unrecorded:  # the chart's hook may delete and create the answers, but not change them
@@ -308,11 +311,11 @@ class ConfigMapStore:
 
 async def stores_of(api: kube.Kube, namespace: str, silo: str) -> list[ConfigMapStore]:
     """Returns the store of each agent of the silo. There are several if the silo belongs to several hubs."""
-    found = await _list_data(api, namespace, silo)
+    data_by_name = await _list_data(api, namespace, silo)
     # An uninstalled agent may have left only its unrecorded decisions, with its answers.
-    has_requests = any(name.partition(".")[0] == _name(REQUESTS, silo) for name in found)
+    has_requests = any(name.partition(".")[0] == _name(REQUESTS, silo) for name in data_by_name)
     prefix = _name(REQUESTS if has_requests else ANSWERS, silo) + "."
-    agents = sorted(name.removeprefix(prefix) for name in found if name.startswith(prefix))
+    agents = sorted(name.removeprefix(prefix) for name in data_by_name if name.startswith(prefix))
     return [ConfigMapStore(api, namespace, silo, agent) for agent in agents or [""]]
 
 

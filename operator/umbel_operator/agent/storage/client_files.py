@@ -50,20 +50,20 @@ class ClientChoice:
     def pick(self, by_uid: Mapping[str, Found], where: str, is_retained: Callable[[Found], bool]) -> Found:
         """Returns the one that is meant, of those that have the job's name. Without a uid, a job that still exists
         comes before the retained state of deleted ones. Raises CliError."""
-        found = sorted(uid for uid in by_uid if uid.startswith(self.uid))
-        if not found:
+        matching_uids = sorted(uid for uid in by_uid if uid.startswith(self.uid))
+        if not matching_uids:
             remedy = (
                 "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState, "
                 "until it is pruned"
             )
             raise NoClientState(f"{self.job}: no state of this job in {where}; {remedy}")
-        existing = [uid for uid in found if not is_retained(by_uid[uid])]
+        existing = [uid for uid in matching_uids if not is_retained(by_uid[uid])]
         if len(existing) == 1 and not self.uid:
             return by_uid[existing[0]]
-        if len(found) > 1:
-            listed = ", ".join(uid[:8] for uid in found)
+        if len(matching_uids) > 1:
+            listed = ", ".join(uid[:8] for uid in matching_uids)
             raise CliError(f"{self.job}: several jobs had that name: {listed}; name one with --uid")
-        return by_uid[found[0]]
+        return by_uid[matching_uids[0]]
 
 
 class KeptFiles(Protocol):
@@ -122,12 +122,16 @@ class FilesInFolder:
 
     def _find_folder(self) -> Path:
         try:
-            found = {kept.owner.job_uid: kept for kept in self.state.all() if kept.owner.job == self.choice.job}
+            folders_by_uid = {
+                kept.owner.job_uid: kept for kept in self.state.all() if kept.owner.job == self.choice.job
+            }
         except OSError as error:
             kind = NoClientState if isinstance(error, FileNotFoundError) else CliError
             raise kind(f"{self.state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
-        found = {uid: kept for uid, kept in found.items() if not os.path.exists(kept.folder / directory.PRUNED)}
-        return self.choice.pick(found, str(self.state.path), lambda kept: kept.owner.retained).folder
+        folders_by_uid = {
+            uid: kept for uid, kept in folders_by_uid.items() if not os.path.exists(kept.folder / directory.PRUNED)
+        }
+        return self.choice.pick(folders_by_uid, str(self.state.path), lambda kept: kept.owner.retained).folder
 
 
 def _is_retained(claim_metadata: kube.Object) -> bool:
@@ -223,15 +227,22 @@ class FilesOnVolume:
         api = self.api
         namespace = self.namespace
         meta = (await self._find_state())["metadata"]
-        own = f"{self._of_job},{names.JOB_UID}={meta['labels'][names.JOB_UID]}"
-        deployments = await api.list(kube.DEPLOYMENT, namespace, selector=own)
+        job_selector = f"{self._of_job},{names.JOB_UID}={meta['labels'][names.JOB_UID]}"
+        deployments = await api.list(kube.DEPLOYMENT, namespace, selector=job_selector)
         images = (each["spec"]["template"]["spec"]["containers"][0]["image"] for each in deployments)
         image = self.choice.image or next(images, "")
         if not image:
             raise await self._explain_missing_image(meta["labels"][names.JOB_UID])
-        user = next(iter(await api.list(kube.POD, namespace, selector=own)), None)
+        user = next(iter(await api.list(kube.POD, namespace, selector=job_selector)), None)
         labels = {CLIENT: meta["labels"][CLIENT]}  # the job's image must stay behind the client's NetworkPolicy
-        return volume_reader.VolumeClaim(meta["name"], namespace, image, reader_settings(self.site), user, labels)
+        return volume_reader.VolumeClaim(
+            name=meta["name"],
+            namespace=namespace,
+            image=image,
+            pod=reader_settings(self.site),
+            user=user,
+            labels=labels,
+        )
 
     @property
     def _of_job(self) -> str:
@@ -247,14 +258,14 @@ class FilesOnVolume:
         """A client's NetworkPolicy is removed with its Deployment. The job's image could then send the volume's content
         anywhere, so only the administrator may choose to run it."""
         job = self.choice.job
-        found = await read_if_allowed(self.record)
-        recorded = found.entries if found else []
+        audit_chain = await read_if_allowed(self.record)
+        recorded = audit_chain.entries if audit_chain else []
         allowed = [entry["image"] for entry in recorded if entry["audit"] == entries.ALLOWED and entry["uid"] == uid]
-        own = f"is {printable(allowed[-1])}" if allowed else f"is listed by `umbel agent audit --job {job}`"
+        image_hint = f"is {printable(allowed[-1])}" if allowed else f"is listed by `umbel agent audit --job {job}`"
         return CliError(
             f"{job}: its client was removed or has not started, so no NetworkPolicy confines the pod that reads its "
             f"volume; give --image with an image that you trust and that has sh and python3. "
-            f"The job's own image {own}"
+            f"The job's own image {image_hint}"
         )
 
 

@@ -290,7 +290,17 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     report = next((text for text in reports if text is not None), None)
     begun = _read_number(folder / BEGUN)
     no_gpu = os.path.lexists(folder / STATE / GPU_MISSING)
-    content = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
+    content = ClientFolder(
+        folder=folder,
+        owner=owner,
+        key=key,
+        certificate=certificate,
+        authorities=authorities,
+        start=start,
+        report=report,
+        begun=begun,
+        gpu_missing=no_gpu,
+    )
     return replace(
         content,
         privacy=_read_text(tls / PRIVACY) or "",

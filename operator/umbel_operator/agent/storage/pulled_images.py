@@ -34,8 +34,8 @@ class PulledImage(BaseModel, frozen=True):
 
 def read_pulled_images(state_dir: Path, program: str) -> list[PulledImage]:
     """Returns the images that were pulled with this engine. Damaged records are skipped. Raises OSError."""
-    found = []
+    images = []
     for path in sorted((state_dir / FOLDER).glob("*.json")):
         with contextlib.suppress(ValueError):
-            found.append(PulledImage.model_validate_json(path.read_bytes()))
-    return [pulled for pulled in found if pulled.program == program]
+            images.append(PulledImage.model_validate_json(path.read_bytes()))
+    return [pulled for pulled in images if pulled.program == program]

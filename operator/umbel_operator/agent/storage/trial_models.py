@@ -139,7 +139,13 @@ class ModelClaims:
         # The job's image reads the claim, so it may make no connection, as in the trial.
         policy = f"{name}-{secrets.token_hex(2)}"
         claim = volume_reader.VolumeClaim(
-            name, namespace, image or trial_image, reader_settings(self._site), None, {TRIAL: policy}, stop_seconds=1
+            name=name,
+            namespace=namespace,
+            image=image or trial_image,
+            pod=reader_settings(self._site),
+            user=None,
+            labels={TRIAL: policy},
+            stop_seconds=1,
         )
         await api.create(no_connections(policy, namespace))
         try:

@@ -59,7 +59,9 @@ def on_snapshot_in_cluster(trial: Trial, cluster: Namespace, record: RecordStore
     return _on_snapshot(
         trial,
         record,
-        query=lambda request: _query_in_pod(cluster, name, trial.site, trial.client.dataset, request, trial.tell),
+        query=lambda request: _query_in_pod(
+            cluster, name=name, site=trial.site, dataset=trial.client.dataset, request=request, tell=trial.tell
+        ),
         locate=lambda file: {"volume_claim": name, "sub_path": file},
     )
 
@@ -112,7 +114,14 @@ async def check_sources(site: SiteFile, cluster: Namespace | None = None) -> lis
             with tempfile.TemporaryDirectory(prefix="umbel-check-") as folder:
                 results.append((subject, await _fault_of(_query_on_disk(Path(folder), name, request))))
         elif cluster is not None:
-            query = _query_in_pod(cluster, f"check-{secrets.token_hex(4)}{SUFFIX}", site, name, request, lambda _: None)
+            query = _query_in_pod(
+                cluster,
+                name=f"check-{secrets.token_hex(4)}{SUFFIX}",
+                site=site,
+                dataset=name,
+                request=request,
+                tell=lambda _: None,
+            )
             results.append((subject, await _fault_of(query)))
         else:
             results.append((f"the settings of dataset {name} (its query is run only where the agent is installed)", ""))

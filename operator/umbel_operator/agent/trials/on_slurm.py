@@ -48,7 +48,15 @@ def _batch_job(trial: Trial, folder: Path) -> SlurmJob:
     )
     slurm = slurm.model_copy(update={"environment": {**slurm.environment, **variables}})
     no_server = ServerAddress("", "")
-    return SlurmJob(trial.client, trial.site, slurm, no_server, folder, os.environ, module=trial_messages.MODULE)
+    return SlurmJob(
+        client=trial.client,
+        site=trial.site,
+        slurm=slurm,
+        server=no_server,
+        folder=folder,
+        environment=os.environ,
+        module=trial_messages.MODULE,
+    )
 
 
 async def _follow(trial: Trial, log: Path, scheduler: BatchScheduler, name: str, poll_seconds: float) -> int:

@@ -77,12 +77,12 @@ def describe_client(
     arguments = client_command.arguments(
         client,
         site,
-        at_relay,
-        INSIDE,
-        data_path(client, site),
-        process.app_path,
-        process.grace_seconds,
-        STATE_REPORT,
+        server=at_relay,
+        folder=INSIDE,
+        data=data_path(client, site),
+        app_path=process.app_path,
+        grace=process.grace_seconds,
+        report=STATE_REPORT,
         reads_secrets=False,
     )
     ranks = allocation(client, site.pods).tasks

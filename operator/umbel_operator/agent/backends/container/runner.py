@@ -130,13 +130,21 @@ class Runner:
             probe_words = probe_command("machine", promises.paths, SOCKET_INSIDE, devices)
             identifier = engine.identifier_of(self._folder)
             while True:
-                line = command_line.run_command(spec, abilities, user, identifier, probe_words, own_gpus, self._emptied)
+                line = command_line.run_command(
+                    spec,
+                    engine=abilities,
+                    user=user,
+                    identifier=identifier,
+                    command=probe_words,
+                    gpus=own_gpus,
+                    emptied=self._emptied,
+                )
                 with self._running(line, is_quiet=not spec.command) as child:
                     try:
                         self._probe_and_start(child, server, promises, environment)
-                    except ProxyPasswords as found:
+                    except ProxyPasswords as leak:
                         # Only a new container is rid of them, since its first process may keep its variables.
-                        self._emptied = found.args
+                        self._emptied = leak.args
                         child.has_ended(wait_seconds=SLOW_SECONDS)
                         continue
                     self._wait_for_end(child)

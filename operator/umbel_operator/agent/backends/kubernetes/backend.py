@@ -98,7 +98,15 @@ class KubernetesBackend:
         self._log_probe_warning(name, pods)
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
-        objects = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(data_claims), None), missing)
+        objects = ClusterObjects(
+            deployments=deployments,
+            secrets=secrets,
+            network_policies=policies,
+            volumes=volumes,
+            pods=pods,
+            dataset_volume=next(iter(data_claims), None),
+            secret_missing=missing,
+        )
         objects = replace(objects, watched_rounds=self._watched_rounds.get(name, {}), snapshots=tuple(snapshots))
         if client is None and not (deployments or policies or pods):
             self._watched_rounds.pop(name, None)

@@ -48,13 +48,13 @@ class ClientSnapshot:
         labels = {SILO: client.silo, JOB_UID: client.job.uid, SNAPSHOT_OF: client.name, SNAPSHOT_FOR: client.job.name}
         self._wanted = snapshot_pod.PodObjects(self.name, namespace, labels, site, client.dataset)
         self._image = image
-        self._own = {obj["kind"]: obj for obj in objects if obj["metadata"]["name"] == self.name}
-        claim = self._own.get(CLAIM)
+        self._objects_by_kind = {obj["kind"]: obj for obj in objects if obj["metadata"]["name"] == self.name}
+        claim = self._objects_by_kind.get(CLAIM)
         if claim is None or _is_going(claim) or _annotation(claim, snapshot_pod.DATASET) != client.dataset:
-            self._own = {}
+            self._objects_by_kind = {}
         # What an earlier job or another dataset has left, or what has lost its claim.
-        self.leftovers = [obj for obj in objects if obj not in self._own.values()]
-        self._noted = _noted_outcome(self._own[CLAIM]) if self._own else None
+        self.leftovers = [obj for obj in objects if obj not in self._objects_by_kind.values()]
+        self._noted = _noted_outcome(self._objects_by_kind[CLAIM]) if self._objects_by_kind else None
 
     @property
     def state(self) -> SnapshotState:
@@ -64,20 +64,20 @@ class ClientSnapshot:
             return SnapshotState(dataset, outcome=self._noted)
         if self._image is None:
             return SnapshotState(dataset, snapshot_state.AGENT_RUN, outcome=snapshot_pod.NO_IMAGE)
-        if "Pod" not in self._own:
+        if "Pod" not in self._objects_by_kind:
             return SnapshotState(dataset, outcome=self._noted)
-        attempt = snapshot_pod.observe_pod(self._own["Pod"], dataset)
+        attempt = snapshot_pod.observe_pod(self._objects_by_kind["Pod"], dataset)
         return attempt if attempt.fault else replace(attempt, is_running=True, outcome=self._noted)
 
     def take(self, now: float, draft: Draft) -> None:
         """Plans the next step towards a snapshot."""
         if self.state.snapshot is not None:
-            remove_snapshots([obj for kind, obj in self._own.items() if kind != CLAIM], draft)
-        elif "Pod" in self._own:
-            self._follow_pod(self._own["Pod"], now, draft)
+            remove_snapshots([obj for kind, obj in self._objects_by_kind.items() if kind != CLAIM], draft)
+        elif "Pod" in self._objects_by_kind:
+            self._follow_pod(self._objects_by_kind["Pod"], now, draft)
         elif self._image is not None and not self.leftovers:
             wanted = self._wanted
-            if CLAIM not in self._own:
+            if CLAIM not in self._objects_by_kind:
                 draft.actions.append(ApplyObject(wanted.claim()))
             draft.actions.append(ApplyObject(wanted.network_policy()))
             request = snapshot_state.request_for(wanted.site.datasets[wanted.dataset], self.state.fault)
@@ -88,7 +88,7 @@ class ClientSnapshot:
         attempt = snapshot_pod.observe_pod(pod, self._wanted.dataset)
         if attempt.fault is not None and attempt.agent_run != snapshot_state.AGENT_RUN:
             # The site file may have changed since, and with it the claim's size. So all begins anew.
-            draft.actions += [_delete(obj) for obj in self._own.values()]
+            draft.actions += [_delete(obj) for obj in self._objects_by_kind.values()]
             draft.recheck_in(GOING_SECONDS)
         elif attempt.is_running:
             draft.recheck_in(snapshot_state.POLL_SECONDS)

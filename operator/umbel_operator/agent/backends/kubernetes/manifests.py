@@ -350,8 +350,8 @@ def _arguments(client: FederatedClient, site: SiteFile, server: ServerAddress, *
 
 def _environment(site: SiteFile, limits: Mapping[str, str]) -> dict[str, str]:
     threads = str(whole_cpus(limits))
-    own = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), threads)
-    return {**own, "HOME": TMP, **site.pods.env}
+    thread_limits = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), threads)
+    return {**thread_limits, "HOME": TMP, **site.pods.env}
 
 
 def _volumes(client: FederatedClient, site: SiteFile) -> list[Object]:

@@ -119,7 +119,7 @@ class PodClient:
 
     @property
     def key(self) -> identity.PrivateKey | None:
-        secret = self._own(self._objects.secrets)
+        secret = self._find_own(self._objects.secrets)
         try:
             return identity.load_key(base64.b64decode(((secret or {}).get("data") or {})["tls.key"]))
         except (KeyError, ValueError):
@@ -128,16 +128,16 @@ class PodClient:
     @property
     def first_started(self) -> float | None:
         """The state volume is made for the first start, and outlives all other objects."""
-        created_at = ((self._own(self._objects.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
+        created_at = ((self._find_own(self._objects.volumes) or {}).get("metadata") or {}).get("creationTimestamp")
         return seconds(created_at) if created_at else None
 
     @property
     def state_id(self) -> str:
-        return str(((self._own(self._objects.volumes) or {}).get("metadata") or {}).get("uid", ""))
+        return str(((self._find_own(self._objects.volumes) or {}).get("metadata") or {}).get("uid", ""))
 
     @property
     def runs(self) -> bool:
-        deployment = self._own(self._objects.deployments)
+        deployment = self._find_own(self._objects.deployments)
         return deployment is not None and bool(deployment["spec"].get("replicas"))
 
     @property
@@ -205,7 +205,7 @@ class PodClient:
     def install(self, draft: Draft, privacy: str) -> None:
         client = self._client
         wanted = manifests.certificate_secret(client, self._namespace, client.certificate, client.authorities, privacy)
-        secret = self._own(self._objects.secrets) or {}
+        secret = self._find_own(self._objects.secrets) or {}
         data = secret.get("data") or {}
         if _differs(wanted, secret) or any(data.get(name) != value for name, value in wanted["data"].items()):
             draft.actions.append(ApplyObject(wanted))
@@ -215,7 +215,7 @@ class PodClient:
         client = self._client
         site = self._site
         objects = self._objects
-        existing = self._own(objects.deployments)
+        existing = self._find_own(objects.deployments)
         server = client.server or (manifests.server_of(existing) if existing else None)
         if server is not None and objects.outlet is not None:
             server = through_outlet(server, objects.outlet.address)
@@ -227,7 +227,7 @@ class PodClient:
             if wanted:
                 self._ensure_volume(draft)
             policy = manifests.network_policy(client, site, self._namespace, server, objects.outlet)
-            before = self._own(objects.network_policies)
+            before = self._find_own(objects.network_policies)
             if not self._lacks_outlet and (before is None or _differs(policy, before)):
                 draft.actions.append(ApplyObject(policy))
             replicas = int(wanted)
@@ -271,7 +271,7 @@ class PodClient:
             )
         return diagnose(
             [pod for pod in self._objects.pods if self._is_own(pod)],
-            deployment=self._own(self._objects.deployments),
+            deployment=self._find_own(self._objects.deployments),
             unbound=self._unbound(),
             pending_seconds=clocks.pending_seconds,
             now=clocks.now,
@@ -288,7 +288,7 @@ class PodClient:
     def _unbound(self) -> list[str]:
         dataset = self._client.dataset
         data_claim = self._objects.dataset_volume
-        unbound = [] if _bound(self._own(self._objects.volumes)) else ["the state volume"]
+        unbound = [] if _bound(self._find_own(self._objects.volumes)) else ["the state volume"]
         if self._site.datasets[dataset].volume_claim is not None and self._snapshot is None:
             if data_claim is None:
                 unbound.append(f"the volume of {dataset}, which does not exist")
@@ -300,7 +300,7 @@ class PodClient:
 
     def _ensure_volume(self, draft: Draft) -> None:
         """An existing volume is not written again, because only the size in its spec may change, and only grow."""
-        claim = self._own(self._objects.volumes)
+        claim = self._find_own(self._objects.volumes)
         if claim is None:
             draft.actions.append(ApplyObject(manifests.state_volume(self._client, self._site, self._namespace)))
         elif RETAINED in claim["metadata"].get("labels", {}):
@@ -318,7 +318,7 @@ class PodClient:
         else:
             draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {RETAINED: "true"}))
 
-    def _own(self, objects: Iterable[Object]) -> Object | None:
+    def _find_own(self, objects: Iterable[Object]) -> Object | None:
         matches = (obj for obj in objects if self._is_own(obj) and "deletionTimestamp" not in obj["metadata"])
         return next(matches, None)
 

@@ -78,9 +78,13 @@ class FolderClient(ABC):
 
     @property
     def key(self) -> identity.PrivateKey | None:
-        own = self._own_folder
+        own_folder = self._own_folder
         try:
-            return identity.load_key(own.key.encode()) if own is not None and not own.owner.retained else None
+            return (
+                identity.load_key(own_folder.key.encode())
+                if own_folder is not None and not own_folder.owner.retained
+                else None
+            )
         except ValueError:
             return None
 
@@ -94,20 +98,20 @@ class FolderClient(ABC):
 
     @property
     def runs(self) -> bool:
-        own = self._own_folder
-        if own is None or own.start is None:
+        own_folder = self._own_folder
+        if own_folder is None or own_folder.start is None:
             return False
-        return own.start.stopping is None and own.report is None
+        return own_folder.start.stopping is None and own_folder.report is None
 
     @property
     def final_round(self) -> int | None:
-        own = self._own_folder
-        return final_of(own.report) if own is not None and own.report is not None else None
+        own_folder = self._own_folder
+        return final_of(own_folder.report) if own_folder is not None and own_folder.report is not None else None
 
     @property
     def rounds_sent(self) -> str | None:
-        own = self._own_folder
-        return rounds_sent(own.report) if own is not None and own.report is not None else None
+        own_folder = self._own_folder
+        return rounds_sent(own_folder.report) if own_folder is not None and own_folder.report is not None else None
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
@@ -117,8 +121,8 @@ class FolderClient(ABC):
 
     @property
     def code_failed(self) -> bool:
-        own = self._own_folder
-        return own is not None and own.report is not None and code_failed(own.report)
+        own_folder = self._own_folder
+        return own_folder is not None and own_folder.report is not None and code_failed(own_folder.report)
 
     @property
     def has_remains(self) -> bool:
@@ -160,15 +164,15 @@ class FolderClient(ABC):
                 draft.actions.append(RemoveSnapshot(content.folder))
 
     def take_snapshot(self, now: float, draft: Draft) -> None:
-        own = self._own_folder
+        own_folder = self._own_folder
         state = self.snapshot_state
-        if own is None or state is None or self._database is None:
+        if own_folder is None or state is None or self._database is None:
             return
-        if state.is_due(now) and not self._is_alive(own):
+        if state.is_due(now) and not self._is_alive(own_folder):
             earlier = state.fault if state.retry_at is not None else None
             dataset = self._site.datasets[state.dataset]
             request = request_for(dataset, earlier if state.agent_run == snapshot_state.AGENT_RUN else None)
-            draft.actions.append(StartSnapshot(own.folder, state.dataset, request, earlier))
+            draft.actions.append(StartSnapshot(own_folder.folder, state.dataset, request, earlier))
             draft.recheck_in(POLL_SECONDS)
 
     def remove_snapshots(self, draft: Draft) -> None:
@@ -186,12 +190,15 @@ class FolderClient(ABC):
         draft.actions.append(MarkState(self._own_folder.folder))
 
     def install(self, draft: Draft, privacy: str) -> None:
-        own = self._own_folder
+        own_folder = self._own_folder
         client = self._client
-        if own is not None and privacy and own.privacy != privacy:
-            draft.actions.append(InstallPrivacyFile(own.folder, privacy))
-        if own is not None and (own.certificate, own.authorities) != (client.certificate, client.authorities):
-            draft.actions.append(InstallCertificate(own.folder, client.certificate, client.authorities))
+        if own_folder is not None and privacy and own_folder.privacy != privacy:
+            draft.actions.append(InstallPrivacyFile(own_folder.folder, privacy))
+        if own_folder is not None and (own_folder.certificate, own_folder.authorities) != (
+            client.certificate,
+            client.authorities,
+        ):
+            draft.actions.append(InstallCertificate(own_folder.folder, client.certificate, client.authorities))
 
     def stop(self, draft: Draft) -> None:
         for content in self._folders:
@@ -205,12 +212,12 @@ class FolderClient(ABC):
 
     def _gave_up(self) -> Diagnosis | None:
         """Returns the reason that the client has left when it ended with exit code 2."""
-        own = self._own_folder
-        return gave_up(own.gave_up if own else "", shares_exceptions(self._client, self._site))
+        own_folder = self._own_folder
+        return gave_up(own_folder.gave_up if own_folder else "", shares_exceptions(self._client, self._site))
 
-    def _record_first_start_at(self, own: ClientFolder, at: float, draft: Draft) -> None:
-        action = RecordFirstStart(own.folder, at)
-        if own.begun is None and action not in draft.actions:
+    def _record_first_start_at(self, own_folder: ClientFolder, at: float, draft: Draft) -> None:
+        action = RecordFirstStart(own_folder.folder, at)
+        if own_folder.begun is None and action not in draft.actions:
             draft.actions.append(action)
 
     def _remove_earlier(self, content: ClientFolder, draft: Draft) -> None:

@@ -91,7 +91,16 @@ class ProcessBackend:
                 if content.start is not None
             }
         home = self._directory.folder(Owner.of(client)) if client is not None else None
-        observed = ProcessClient(client, site, folders, states, home, self._agent_environment, time.time(), self.outlet)
+        observed = ProcessClient(
+            client,
+            site,
+            folders=folders,
+            states=states,
+            home=home,
+            environment=self._agent_environment,
+            now=time.time(),
+            outlet=self.outlet,
+        )
         observed.earlier_state = self._directory.state_of(client.continues if client is not None else None)
         return observed
 

@@ -107,36 +107,37 @@ class ProcessClient(FolderClient):
         return False  # a process starts at once or not at all
 
     def run(self, wanted: bool, draft: Draft) -> None:
-        own = self._own_folder
-        if own is None:
+        own_folder = self._own_folder
+        if own_folder is None:
             return
-        if own.start is not None:  # an earlier version did not record the first start
-            self._record_first_start_at(own, own.start.started, draft)
+        if own_folder.start is not None:  # an earlier version did not record the first start
+            self._record_first_start_at(own_folder, own_folder.start.started, draft)
         if not wanted:
-            self._end_client(own, draft)
+            self._end_client(own_folder, draft)
             return
-        server = self._client.server or (own.start.server if own.start else None)
-        if server is None or own.report is not None:
+        server = self._client.server or (own_folder.start.server if own_folder.start else None)
+        if server is None or own_folder.report is not None:
             return  # there is no server to connect to, or the job has ended
         client = self._client
         site = self._site
-        command = self._command_digest(own, server)
+        command = self._command_digest(own_folder, server)
         digest = client_command.start_digest(command, client, site)
-        start = own.start
+        start = own_folder.start
         if start is not None and (
             start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
         ):
-            if not self._end_client(own, draft):
+            if not self._end_client(own_folder, draft):
                 return
             start = None
         if start is None:
-            self._start(own, ClientStart(self._token(1), 1, self._now, server, digest), draft)
+            first = ClientStart(token=self._token(1), number=1, started=self._now, server=server, digest=digest)
+            self._start(own_folder, first, draft)
             return
-        state = self._state(own)
+        state = self._state(own_folder)
         if state.leader:
             return
         if state.alive:  # processes that the client has left behind
-            draft.actions.append(SignalProcess(own.folder, start.token, signal.SIGKILL))
+            draft.actions.append(SignalProcess(own_folder.folder, start.token, signal.SIGKILL))
             draft.recheck_in(STOP_POLL_SECONDS)
             return
         due = self._next_start(start, state)
@@ -145,20 +146,28 @@ class ProcessClient(FolderClient):
             return
         number = start.number + 1
         code = state.exit.code if state.exit else None
-        following = ClientStart(self._token(number), number, self._now, server, digest, due.failures, code)
-        self._start(own, following, draft)
+        following = ClientStart(
+            token=self._token(number),
+            number=number,
+            started=self._now,
+            server=server,
+            digest=digest,
+            failures=due.failures,
+            last=code,
+        )
+        self._start(own_folder, following, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
-        own = self._own_folder
-        if own is None or (own.start is None and own.report is None):
+        own_folder = self._own_folder
+        if own_folder is None or (own_folder.start is None and own_folder.report is None):
             return not_ready(PENDING, "the client is being started")
-        if own.report is not None:
+        if own_folder.report is not None:
             return not_ready(FINISHED, "the client knows that the job has ended")
-        start = own.start
+        start = own_folder.start
         assert start is not None
         if start.stopping is not None:
             return not_ready(PENDING, "the client is being restarted with its new settings")
-        state = self._state(own)
+        state = self._state(own_folder)
         if state.leader and state.awaited_gpus:  # in a pod's words, by which the hub lets jobs take turns
             return not_ready(UNSCHEDULABLE, f"other jobs or trials use the silo's GPUs{NOT_ENOUGH}{state.awaited_gpus}")
         if state.leader and state.starting and not start.failures:
@@ -167,7 +176,7 @@ class ProcessClient(FolderClient):
             age_seconds = self._now - start.started
             is_settled = age_seconds >= SETTLED_SECONDS and not state.starting
             if not start.failures or start.last is None or is_settled:
-                return without_gpu() if own.gpu_missing else ready(RUNNING, "the client runs")
+                return without_gpu() if own_folder.gpu_missing else ready(RUNNING, "the client runs")
             # It has failed before, and may fail again at once. So that failure is still what the hub is told.
             recheck_seconds = max(1.0 if state.starting else 0.5, SETTLED_SECONDS - age_seconds)
             return replace(self._diagnose_exit(start.last), again=recheck_seconds)
@@ -206,29 +215,34 @@ class ProcessClient(FolderClient):
         code, ended = (state.exit.code, state.exit.at) if state.exit else (None, start.started)
         return restarts.next_start(start, code, min(ended, self._now))
 
-    def _start(self, own: ClientFolder, start: ClientStart, draft: Draft) -> None:
-        if own.start is None:
-            self._record_first_start_at(own, self._now, draft)
+    def _start(self, own_folder: ClientFolder, start: ClientStart, draft: Draft) -> None:
+        if own_folder.start is None:
+            self._record_first_start_at(own_folder, self._now, draft)
         # These variables are not part of the command's digest.
         extra_variables = client_variables.table(self._client, self._site) | client_variables.compare_code(self._site)
         if self._process.container is not None:
-            container = self._container(own, start.server)
+            container = self._container(own_folder, start.server)
             container = replace(container, environment={**container.environment, **extra_variables})
-            draft.actions.append(StartContainer(own.folder, start, container))
+            draft.actions.append(StartContainer(own_folder.folder, start, container))
         else:
-            command = (*self._command(own, start.server), *client_command.fence_arguments(own.folder, start.token))
+            command = (
+                *self._command(own_folder, start.server),
+                *client_command.fence_arguments(own_folder.folder, start.token),
+            )
             environment = client_variables.gpu(self._client, self._site) | self._environment(self._agent_environment)
-            draft.actions.append(StartProcess(own.folder, start, command, environment | extra_variables))
+            draft.actions.append(StartProcess(own_folder.folder, start, command, environment | extra_variables))
         draft.recheck_in(0.0)
 
-    def _command_digest(self, own: ClientFolder, server: ServerAddress) -> str:
+    def _command_digest(self, own_folder: ClientFolder, server: ServerAddress) -> str:
         """Leaves out the agent's environment, and the table's settings, which have a digest of their own."""
         if self._process.container is not None:
-            return client_command.digest(self._container(own, server).text_for_digest())
-        return client_command.digest(self._command(own, server), self._environment({}))
+            return client_command.digest(self._container(own_folder, server).text_for_digest())
+        return client_command.digest(self._command(own_folder, server), self._environment({}))
 
-    def _container(self, own: ClientFolder, server: ServerAddress) -> ContainerSpec:
-        return describe.describe_client(self._client, self._site, own.folder, self._routed(server), self.earlier_state)
+    def _container(self, own_folder: ClientFolder, server: ServerAddress) -> ContainerSpec:
+        return describe.describe_client(
+            self._client, self._site, own_folder.folder, self._routed(server), self.earlier_state
+        )
 
     def _routed(self, server: ServerAddress) -> ServerAddress:
         return through_outlet(server, self._outlet) if self._outlet else server
@@ -236,11 +250,17 @@ class ProcessClient(FolderClient):
     def _token(self, number: int) -> str:
         return f"{short_hash(self._client.job.uid, self._client.name, repr(self._now))}-{number}"
 
-    def _command(self, own: ClientFolder, server: ServerAddress) -> list[str]:
+    def _command(self, own_folder: ClientFolder, server: ServerAddress) -> list[str]:
         data = self._site.datasets[self._client.dataset].path
         process = self._process
         words = client_command.arguments(
-            self._client, self._site, self._routed(server), own.folder, data, process.app_path, process.grace_seconds
+            self._client,
+            self._site,
+            server=self._routed(server),
+            folder=own_folder.folder,
+            data=data,
+            app_path=process.app_path,
+            grace=process.grace_seconds,
         )
         return [*client_command.python(process.python or ""), *words]
 

@@ -72,7 +72,16 @@ class SlurmBackend:
         folders = await asyncio.to_thread(self._folders_of, name)
         jobs = await self._jobs(folders)
         home = self._directory.folder(Owner.of(client)) if client is not None else None
-        managed = SlurmClient(client, site, folders, jobs, home, self._agent_environment, time.time(), self.outlet)
+        managed = SlurmClient(
+            client,
+            site,
+            folders=folders,
+            jobs=jobs,
+            home=home,
+            environment=self._agent_environment,
+            now=time.time(),
+            outlet=self.outlet,
+        )
         managed.earlier_state = self._directory.state_of(client.continues if client is not None else None)
         return managed
 

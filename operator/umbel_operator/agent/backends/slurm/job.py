@@ -159,7 +159,14 @@ class SlurmJob:
         server = through_outlet(self.server, self.outlet) if self.outlet else self.server
         report = REPORT if slurm.container is None or self.first else STATE_REPORT
         words = client_command.arguments(
-            self.client, self.site, server, self.folder, data, slurm.app_path, grace, report
+            self.client,
+            self.site,
+            server=server,
+            folder=self.folder,
+            data=data,
+            app_path=slurm.app_path,
+            grace=grace,
+            report=report,
         )
         words += client_command.fence_arguments(self.folder, token)
         words += [f"--rank-host={slurm.rank_host}"] if slurm.rank_host is not None else []
@@ -187,7 +194,7 @@ class SlurmJob:
         assert self.slurm.container is not None
         share = self._allocation
         dataset = self.site.datasets[self.client.dataset]
-        own = [self.folder, self.folder / STATE, self.earlier_state, *(it.file for it in dataset.secret_env)]
+        client_paths = [self.folder, self.folder / STATE, self.earlier_state, *(it.file for it in dataset.secret_env)]
         of_site = [*dataset_mounts(dataset, dataset.path and container.data_path(dataset.path))]
         promises = Promises(
             engine="Slurm",
@@ -200,7 +207,7 @@ class SlurmJob:
             site_command=(self.slurm.container.program, *self.slurm.container.options),
             site_files=name_sources(site_mounts(dataset, self.slurm.app_path), state_directory_of(self.folder)),
             targets=(
-                *(str(path) for path in own if path),
+                *(str(path) for path in client_paths if path),
                 "/tmp",
                 "/var/tmp",
                 *self.slurm.app_path,

@@ -31,8 +31,8 @@ class Queue:
         self._longest = longest
         self._clock = clock
         self._pause = self._first
-        self._same_looks = 0  # how many looks in a row have had the same result
-        self._looked: float | None = None
+        self._unchanged_reads = 0  # how many reads in a row have had the same result
+        self._read_at: float | None = None
         self._seen: Sequence[BatchJob] | BatchError = ()
 
     async def jobs(self, *, fresh: bool = False) -> Sequence[BatchJob]:
@@ -45,24 +45,24 @@ class Queue:
             BatchError: As `BatchScheduler.queue` does. The same error is raised until the scheduler is queried again.
         """
         now = self._clock()
-        if self._looked is None or now - self._looked >= (FRESH_SECONDS if fresh else self._pause):
+        if self._read_at is None or now - self._read_at >= (FRESH_SECONDS if fresh else self._pause):
             before = self._seen
-            first = self._looked is None
+            first = self._read_at is None
             try:
                 self._seen = tuple(await self._scheduler.queue())
             except BatchError as error:
                 self._seen = error
-            self._looked = self._clock()
+            self._read_at = self._clock()
             fails = isinstance(self._seen, BatchError)
             changed = first or (self._seen != before and not (fails and isinstance(before, BatchError)))
             longest = min(self._longest, FAILED_SECONDS) if fails else self._longest
-            self._same_looks = 1 if changed else self._same_looks + 1
-            self._pause = backoff.pause(self._same_looks, self._first, longest, fixed=1.0)
+            self._unchanged_reads = 1 if changed else self._unchanged_reads + 1
+            self._pause = backoff.pause(self._unchanged_reads, self._first, longest, fixed=1.0)
         if isinstance(self._seen, BatchError):
             raise type(self._seen)(*self._seen.args)  # a new object: a raised one collects tracebacks
         return self._seen
 
     def touched(self) -> None:
         """Clears the cache, because a job is about to be submitted or canceled."""
-        self._looked = None
+        self._read_at = None
         self._pause = self._first

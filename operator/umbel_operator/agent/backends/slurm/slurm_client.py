@@ -87,47 +87,53 @@ class SlurmClient(FolderClient):
     @property
     def first_started(self) -> float | None:
         """Also counts a first start that is not recorded yet, because the agent may not have run for long."""
-        own = self._own_folder
-        return super().first_started or (self._started_at(own) if own is not None else None)
+        own_folder = self._own_folder
+        return super().first_started or (self._started_at(own_folder) if own_folder is not None else None)
 
     @property
     def is_pending(self) -> bool:
         return False  # the scheduler itself knows how long a job has been queued
 
     def run(self, wanted: bool, draft: Draft) -> None:
-        own = self._own_folder
-        if own is None:
+        own_folder = self._own_folder
+        if own_folder is None:
             return
-        self._cancel_others(own, draft)
-        self._record_first_start(own, draft)
+        self._cancel_others(own_folder, draft)
+        self._record_first_start(own_folder, draft)
         if not wanted:
-            self._end_client(own, draft)
+            self._end_client(own_folder, draft)
             return
-        start = own.start
+        start = own_folder.start
         server = self._client.server or (start.server if start else None)
-        if server is None or own.report is not None:
+        if server is None or own_folder.report is not None:
             return  # there is no server to connect to, or the job has ended
         request = SlurmJob(
-            self._client, self._site, self._slurm, server, own.folder, self._agent_environment, self._outlet
+            client=self._client,
+            site=self._site,
+            slurm=self._slurm,
+            server=server,
+            folder=own_folder.folder,
+            environment=self._agent_environment,
+            outlet=self._outlet,
         )
         request = replace(request, earlier_state=self.earlier_state)
         if start is not None and (
             start.stopping is not None
             or client_command.is_outdated(start.digest, request.digest(), self._client, self._site)
         ):
-            if not self._end_client(own, draft):
+            if not self._end_client(own_folder, draft):
                 return
             start = None
         if start is None:
-            self._submit(own, request, draft, 1, 0)
+            self._submit(own_folder, request, draft, number=1, failures=0)
         else:
-            self._continue(own, start, request, draft)
+            self._continue(own_folder, start, request, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
-        own = self._own_folder
-        if own is not None and own.report is not None:
+        own_folder = self._own_folder
+        if own_folder is not None and own_folder.report is not None:
             return not_ready(FINISHED, "the client knows that the job has ended")
-        start = own.start if own is not None else None
+        start = own_folder.start if own_folder is not None else None
         if start is None:
             return not_ready(PENDING, "the client is being submitted to the site's scheduler")
         if start.stopping is not None:
@@ -143,7 +149,7 @@ class SlurmClient(FolderClient):
         if status.phase is JobPhase.ENDED:
             return self._ended(job, status)
         if status.reason == RUNNING:
-            return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
+            return without_gpu() if own_folder and own_folder.gpu_missing else ready(RUNNING, "the client runs")
         return not_ready(status.reason, status.message)
 
     # ---- pieces
@@ -154,33 +160,35 @@ class SlurmClient(FolderClient):
             return failed(status.reason, words, MEMORY)
         return (self._gave_up() if status.reason == "Refused" else None) or not_ready(status.reason, words)
 
-    def _continue(self, own: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft) -> None:
+    def _continue(self, own_folder: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft) -> None:
         """Continues with a start that is still wanted. Behind an outlet, the server's address may change without a
         restart."""
         if start.server != request.server:
             start = replace(start, server=request.server)
-            draft.actions.append(RecordStart(own.folder, start))
+            draft.actions.append(RecordStart(own_folder.folder, start))
         if start.refused:
-            self._submit_at(start.started + REFUSED_SECONDS, own, request, draft, start, start.failures + 1)
+            self._submit_at(
+                start.started + REFUSED_SECONDS, own_folder, request, draft, before=start, failures=start.failures + 1
+            )
             return
         job = self._job(start)
         if job is None and not start.job:
             due = start.started + UNSEEN_SECONDS
             draft.recheck_in(POLL_SECONDS)
-            self._submit_at(due, own, request, draft, start, start.failures)
+            self._submit_at(due, own_folder, request, draft, before=start, failures=start.failures)
             return
         if job is not None and start.job != job.id:
             start = replace(start, job=job.id)
-            draft.actions.append(RecordStart(own.folder, start))
+            draft.actions.append(RecordStart(own_folder.folder, start))
         status = self._status(job)
         if job is not None and status.hopeless:
             given_up = replace(start, started=self._now, refused=status.reason, words=status.message)
-            draft.actions.append(RecordStart(own.folder, given_up))
+            draft.actions.append(RecordStart(own_folder.folder, given_up))
             draft.actions.append(CancelJob(job.id))
             draft.recheck_in(REFUSED_SECONDS)
         elif status.phase is JobPhase.ENDED:
             again = self._next_start(start, job, status)
-            self._submit_at(again.at, own, request, draft, start, again.failures)
+            self._submit_at(again.at, own_folder, request, draft, before=start, failures=again.failures)
 
     def _next_start(self, start: ClientStart, job: BatchJob | None, status: JobStatus) -> restarts.Restart:
         if job is None:  # the queue may have been read wrongly, so it is read again first
@@ -192,31 +200,33 @@ class SlurmClient(FolderClient):
         return restarts.next_start(lived, None, ended)
 
     def _submit_at(
-        self, due: float, own: ClientFolder, request: SlurmJob, draft: Draft, before: ClientStart, failures: int
+        self, due: float, own_folder: ClientFolder, request: SlurmJob, draft: Draft, before: ClientStart, failures: int
     ) -> None:
         if due > self._now:
             draft.recheck_in(due - self._now)
         else:
-            self._submit(own, request, draft, before.number + 1, failures)
+            self._submit(own_folder, request, draft, before.number + 1, failures)
 
-    def _submit(self, own: ClientFolder, request: SlurmJob, draft: Draft, number: int, failures: int) -> None:
+    def _submit(self, own_folder: ClientFolder, request: SlurmJob, draft: Draft, number: int, failures: int) -> None:
         token = f"{short_hash(self._client.job.uid, self._client.name, repr(self._now))}-{number}"
         digest = client_command.start_digest(request.digest(), self._client, self._site)
-        start = ClientStart(token, number, self._now, request.server, digest, failures)
+        start = ClientStart(
+            token=token, number=number, started=self._now, server=request.server, digest=digest, failures=failures
+        )
         left = time_limit.seconds_left(self._site.policy, self.first_started, self._now)
-        options = request.options(job_name(self._client.silo, token), self._jobs.comment(own.folder), left)
-        draft.actions.append(SubmitJob(own.folder, start, request.script(token), options))
+        options = request.options(job_name(self._client.silo, token), self._jobs.comment(own_folder.folder), left)
+        draft.actions.append(SubmitJob(own_folder.folder, start, request.script(token), options))
         draft.recheck_in(0.0)
 
-    def _record_first_start(self, own: ClientFolder, draft: Draft) -> None:
-        at = self._started_at(own)
+    def _record_first_start(self, own_folder: ClientFolder, draft: Draft) -> None:
+        at = self._started_at(own_folder)
         if at is not None:
-            self._record_first_start_at(own, at, draft)
+            self._record_first_start_at(own_folder, at, draft)
 
-    def _started_at(self, own: ClientFolder) -> float | None:
+    def _started_at(self, own_folder: ClientFolder) -> float | None:
         """Returns when the client's present job has started. Time in the queue does not count. If nobody has seen the
         job, it may have run since it was submitted."""
-        start = own.start
+        start = own_folder.start
         job = self._job(start) if start is not None else None
         if start is None or (job is None and not start.job):
             return None

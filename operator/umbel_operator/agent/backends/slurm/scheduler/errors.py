@@ -59,24 +59,24 @@ def may_have_arrived(message: str) -> bool:
 
 def explained(message: str) -> str:
     """Returns an explanation with the command's own message, in one line of bounded length."""
-    own = " / ".join(line.strip() for line in message.splitlines() if line.strip())[:400] or "it said nothing"
+    quoted = " / ".join(line.strip() for line in message.splitlines() if line.strip())[:400] or "it said nothing"
     if _limit(message) or re.search(ACCOUNTING, message):
         words = next(words for pattern, words in LIMITS if re.search(pattern, _limit(message)))
-        return f"{words} ({own})"
+        return f"{words} ({quoted})"
     for pattern, words in REFUSALS:
         if re.search(pattern, message, re.IGNORECASE):
-            return f"{words} ({own})"
-    return f"{NOT_HEARD} ({own})" if is_temporary(message) else f"the scheduler refuses ({own})"
+            return f"{words} ({quoted})"
+    return f"{NOT_HEARD} ({quoted})" if is_temporary(message) else f"the scheduler refuses ({quoted})"
 
 
 def _outcome(message: str) -> str:
     """Returns the scheduler's own answer to a submission, without what the site's plugins say beside it; the whole
     message if there is no such answer."""
-    found = re.search(OUTCOME, message)
-    return message if found is None else found[1]
+    match = re.search(OUTCOME, message)
+    return message if match is None else match[1]
 
 
 def _limit(message: str) -> str:
     """Returns Slurm's name of the accounting limit that was exceeded; "" if the message names none."""
-    found = re.search(LIMIT, message, re.MULTILINE)
-    return found[1] if found is not None else ""
+    match = re.search(LIMIT, message, re.MULTILINE)
+    return match[1] if match is not None else ""

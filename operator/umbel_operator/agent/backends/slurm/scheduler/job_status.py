@@ -91,9 +91,9 @@ def unasked_status(job: BatchJob, notice: float) -> JobStatus:
     Args:
         notice: Seconds from TERM to the time limit.
     """
-    found = job_status(job)
-    if found.reason != STOPPED or _was_over(job, notice):
-        return found
+    status = job_status(job)
+    if status.reason != STOPPED or _was_over(job, notice):
+        return status
     words = "the client ended early (exit code 75), without being told to by the agent or by the time limit"
     return JobStatus(JobPhase.ENDED, "StoppedEarly", f"{words}; its log says why")
 

@@ -66,11 +66,11 @@ def queue(text: str) -> list[BatchJob]:
         raise NotUnderstood(f"squeue printed {rest[:200]!r}, which is not the end of a job")
     jobs: list[BatchJob] = []
     for record in records:
-        found = _named(record.strip("\n").split(FIELD), QUEUE_FIELDS)
+        fields = _named(record.strip("\n").split(FIELD), QUEUE_FIELDS)
         try:
-            jobs.append(_job(found, wait_status))
+            jobs.append(_job(fields, wait_status))
         except NotUnderstood:
-            if found["name"].startswith(OURS):
+            if fields["name"].startswith(OURS):
                 raise
     return jobs
 

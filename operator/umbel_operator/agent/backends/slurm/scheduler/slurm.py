@@ -64,8 +64,8 @@ class SlurmCommands:
 
     async def queue(self) -> Sequence[BatchJob]:
         # In a federation, another cluster may run the job. Without a federation, the option has no effect.
-        asked = ["--me", "--federation", "--noheader", "--states=all"]
-        arguments = ["squeue", *asked, f"--Format={output.QUEUE_FORMAT}"]
+        filters = ["--me", "--federation", "--noheader", "--states=all"]
+        arguments = ["squeue", *filters, f"--Format={output.QUEUE_FORMAT}"]
         done = await self._answer(arguments)
         if done.code:
             raise _fault(done)
@@ -78,10 +78,10 @@ class SlurmCommands:
         """Returns nothing if the site has no accounting, or if its command is not installed."""
         if not ids:
             return {}
-        asked = ["--federation", "--allocations", f"--jobs={','.join(map(_id, ids))}"]
+        filters = ["--federation", "--allocations", f"--jobs={','.join(map(_id, ids))}"]
         form = ["--noheader", "--parsable2", f"--delimiter={output.FIELD}", f"--format={output.HISTORY_FORMAT}"]
         try:
-            done = await self._run(["sacct", *asked, *form])
+            done = await self._run(["sacct", *filters, *form])
         except TimedOut:
             raise Unavailable(f"sacct did not end within {self._seconds:g} s") from None
         except _Missing:
@@ -113,9 +113,9 @@ class SlurmCommands:
     async def _run(
         self, argv: list[str], input: str = "", environment: Mapping[str, str] | None = None
     ) -> CommandResult:
-        own = self._environment if environment is None else environment
+        variables = self._environment if environment is None else environment
         try:
-            return await command.run(argv, environment=own, input=input, seconds=self._seconds)
+            return await command.run(argv, environment=variables, input=input, seconds=self._seconds)
         except NotInstalled as error:
             raise _Missing(f"{error} cannot be run; put Slurm's commands on the agent's PATH") from None
 
